@@ -20,6 +20,7 @@ mod observer;
 mod owned_times;
 mod policy;
 mod request_timer;
+mod return_path;
 mod rpc;
 mod scheduler;
 mod tenant;

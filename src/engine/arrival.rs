@@ -4,7 +4,8 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Arrival<I> {
     /// The client has received something that this server sent at about this time or later: its
-    /// part of the handshake, or the previous response on an HTTP connection.
+    /// part of the handshake, the previous response on an HTTP connection, a refusal, or an
+    /// acknowledgement of TCP.
     pub(crate) last_heard: Option<I>,
     /// When the HTTP request arrived, if the gateway sends this request as one of its steps.
     pub(crate) http_request: Option<I>,

@@ -2,7 +2,7 @@
 
 #![warn(clippy::wildcard_enum_match_arm)]
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::access::Caller;
 use super::owned_times::OwnedTimes;
 use super::request_timer::RequestTimer;
+use super::return_path::{RequestHash, ReturnPath};
 use super::{Shared, audit};
 use crate::engine::{Arrival, RequestTrace};
 use crate::service::{
@@ -30,7 +31,7 @@ pub(super) struct ClientHandler {
     /// The client's identity; `None` without an access policy.
     caller: Option<Arc<Caller>>,
     owned_times: Arc<OwnedTimes>,
-    arrival: Arc<Arrival<Instant>>,
+    return_path: Arc<Mutex<ReturnPath>>,
 }
 
 impl ClientHandler {
@@ -45,8 +46,13 @@ impl ClientHandler {
             address,
             caller,
             owned_times: Arc::default(),
-            arrival: Arc::new(arrival),
+            return_path: Arc::new(Mutex::new(ReturnPath::new(arrival))),
         }
+    }
+
+    fn return_path(&self) -> MutexGuard<'_, ReturnPath> {
+        let path = self.return_path.lock();
+        path.unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Applies the access policy, and logs a denial.
@@ -133,6 +139,8 @@ impl RequestHandler for ClientHandler {
         let is_timed = self.shared.timing.slow_request.is_some();
         let trace = RequestTrace::begin(trace, is_timed);
         let is_alone = requests.len() == 1;
+        let arrival = self.return_path().note_requests(Instant::now(), &requests);
+        let first = requests.first().map(RequestHash::of);
         let mut timers = Vec::new();
         let mut breaks = Vec::new();
         let admit = |(index, mut request): (usize, Request)| {
@@ -152,8 +160,13 @@ impl RequestHandler for ClientHandler {
             Ok(request)
         };
         let batch = requests.into_iter().enumerate().map(admit).collect();
-        let answers = self.shared.engine.submit_batch(batch, *self.arrival, trace);
+        let answers = self.shared.engine.submit_batch(batch, arrival, trace);
         answers.inspect(move |answers| {
+            if let Some(first) = first
+                && matches!(answers[0], Err(Refusal::NotReady | Refusal::Interrupted))
+            {
+                self.return_path().note_refusal(Instant::now(), first);
+            }
             let caller = self.caller.as_deref();
             let address = &self.address;
             for (index, timer) in timers {

@@ -19,6 +19,7 @@ mod lock_model;
 mod members;
 mod network;
 mod observers;
+mod one_way;
 mod owner_faults;
 mod owners;
 mod pauses;

@@ -20,7 +20,7 @@ pub(crate) const HOSTS: [&str; 5] = ["a", "b", "c", "d", "e"];
 
 /// When TCP first sends a lost segment again, and a lost SYN. Linux waits five times as long, as
 /// the default `peer_timeout` is about five times that of a run.
-const SEGMENT_TIMEOUT: Duration = Duration::from_millis(40);
+pub(crate) const SEGMENT_TIMEOUT: Duration = Duration::from_millis(40);
 const SYN_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Returns the name of a server's host.
@@ -45,6 +45,7 @@ struct Inner {
     vanished: BTreeSet<&'static str>,
     cut: BTreeSet<(String, &'static str)>,
     unplugged: Option<&'static str>,
+    is_one_way: bool,
     has_stale_server: bool,
     loses_dials: bool,
     loses_dials_of: Option<&'static str>,
@@ -96,6 +97,16 @@ impl Faults {
         self.inner().unplugged = server.map(host);
     }
 
+    /// Sets whether an unplugged host still receives on the connections that are open.
+    pub(crate) fn set_one_way(&self, is_one_way: bool) {
+        self.inner().is_one_way = is_one_way;
+    }
+
+    /// Whether the host of `server` can receive, but not send.
+    pub(crate) fn is_mute(&self, server: ServerId) -> bool {
+        self.is_unplugged(&[host(server)]) && self.inner().is_one_way
+    }
+
     /// Sets whether a server may have an old state after an outage. It answers reads from that.
     pub(crate) fn set_stale_server(&self, has_one: bool) {
         self.inner().has_stale_server = has_one;
@@ -127,7 +138,7 @@ impl Faults {
         let mut transfer = pin!(transfer);
         loop {
             let until_loss = poll_fn(|cx| {
-                if self.is_unplugged(&[host(server)]) {
+                if self.is_unplugged(&[host(server)]) && !self.is_mute(server) {
                     return Poll::Ready(None);
                 }
                 transfer.as_mut().poll(cx).map(Some)

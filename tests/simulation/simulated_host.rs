@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 use turmoil::net::{TcpListener, TcpStream};
 
 use super::network::{Faults, HOSTS, dial, host};
+use super::one_way::OneWay;
 
 /// How many bytes a machine buffers for a process that does not read.
 const BUFFER: usize = 64 * 1024;
@@ -182,7 +183,7 @@ async fn accept(
 }
 
 /// Carries the bytes of a connection to and from its process.
-fn attach(mut stream: TcpStream, peer: &str, interface: &Interface) -> Socket {
+fn attach(stream: TcpStream, peer: &str, interface: &Interface) -> Socket {
     let Interface {
         me,
         faults,
@@ -197,6 +198,7 @@ fn attach(mut stream: TcpStream, peer: &str, interface: &Interface) -> Socket {
     let reset = connections.with(peer);
     let ended = connections.process.current();
     spawn_local(async move {
+        let mut stream = OneWay::new(stream, me, faults.clone());
         let mut carrying = pin!(faults.carry(me, copy_bidirectional(&mut stream, &mut near)));
         let carried = tokio::select! {
             biased;

@@ -11,6 +11,7 @@ use lockservice::service::RoleName;
 use lockservice::testkit::invariants::replicas_agree;
 use lockservice::transport::Servers;
 use lockservice::types::ServerId;
+use tokio::time::timeout;
 use turmoil::Result;
 
 use super::context::{Context, HostAction, pass};
@@ -24,7 +25,11 @@ use super::{real, seeds, simulate, with_http};
 /// The lease of a holder that must keep its lock, in milliseconds. It outlasts a failover.
 const LEASE: u64 = 2_000;
 
-/// Unplugs a host, once or repeatedly, beside a holder that no other fault cuts off.
+/// The default, which the pair of [`on_engine`] has.
+const PEER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Unplugs a host or drops what it sends, once or repeatedly, beside a holder that no other fault
+/// cuts off.
 pub(crate) async fn inject(context: &Context, rng: &mut Rng) -> Result {
     let lease = Duration::from_millis(LEASE);
     let holder = context.clerk("scheduler").lease(lease).connect().await?;
@@ -32,6 +37,7 @@ pub(crate) async fn inject(context: &Context, rng: &mut Rng) -> Result {
     let server = context.any_server(rng);
     let timeout = context.peer_timeout_millis();
     context.faults().set_stale_server(true);
+    context.faults().set_one_way(rng.one_in(2));
     loop {
         let longest = rng.pick(&[2 * timeout, 5 * timeout, 2 * LEASE]);
         unplug(context, server, rng.millis(longest / 4..longest)).await;
@@ -51,8 +57,10 @@ pub(crate) async fn inject(context: &Context, rng: &mut Rng) -> Result {
 }
 
 async fn unplug(context: &Context, server: ServerId, outage: Duration) {
-    context.log(format_args!("{server} is unplugged"));
     context.faults().set_unplugged(Some(server));
+    let is_mute = context.faults().is_mute(server);
+    let state = if is_mute { "mute" } else { "unplugged" };
+    context.log(format_args!("{server} is {state}"));
     pass(outage).await;
     context.faults().set_unplugged(None);
     context.log(format_args!("{server} is plugged in"));
@@ -73,6 +81,38 @@ fn no_outage_breaks_a_promise_of_a_pair() {
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
 fn http_clients_of_a_pair_keep_their_grants() {
     simulate(seeds(0..3), |seed| with_http(unplugged(seed), seed));
+}
+
+#[test]
+fn the_late_reply_of_a_server_that_could_not_send_grants_no_held_lock() {
+    for mute in ServerId::BOTH {
+        on_engine(Engine::Pair, 0, async move |context, _| {
+            let holder = clerk_of(context, mute.peer()).await?;
+            let rival = clerk_of(context, mute).await?;
+            context.faults().set_one_way(true);
+            let outage = unplug(context, mute, PEER_TIMEOUT * 3);
+            let calls = async {
+                assert_eq!(holder.lock("x").await, Ok(true));
+                assert_eq!(rival.lock("x").await, Ok(false), "locked twice");
+            };
+            tokio::join!(biased; outage, calls);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_clerk_that_repeats_a_refused_call_is_served_soon_after_the_failover() {
+    for gone in ServerId::BOTH {
+        on_engine(Engine::Pair, 0, async move |context, _| {
+            let clerk = clerk_of(context, gone.peer()).await?;
+            context.faults().set_unplugged(Some(gone));
+            let locked = timeout(PEER_TIMEOUT * 3 / 2, clerk.lock("x")).await;
+            context.faults().set_unplugged(None);
+            assert_eq!(locked, Ok(Ok(true)));
+            Ok(())
+        });
+    }
 }
 
 #[test]
@@ -115,11 +155,16 @@ async fn partition(context: &Context, mut rng: Rng) -> Result {
     Ok(())
 }
 
-/// Takes `count` locks at one server, and returns their names.
-async fn lock_at(context: &Context, server: ServerId, count: u64) -> Result<Vec<String>> {
+/// Connects a clerk that asks only `server`.
+async fn clerk_of(context: &Context, server: ServerId) -> Result<Clerk> {
     let only = Servers::of([format!("{}:5100", host(server))])?;
     let builder = Clerk::builder(only).network(context.network("scheduler"));
-    let clerk = builder.discovery(false).connect().await?;
+    Ok(builder.discovery(false).connect().await?)
+}
+
+/// Takes `count` locks at one server, and returns their names.
+async fn lock_at(context: &Context, server: ServerId, count: u64) -> Result<Vec<String>> {
+    let clerk = clerk_of(context, server).await?;
     let names: Vec<_> = (0..count).map(|it| format!("side/{server}/{it}")).collect();
     for name in &names {
         assert!(clerk.lock(name).await?);

@@ -304,6 +304,11 @@ impl Lan {
         self.wait_whole();
     }
 
+    pub(crate) fn server(&self, host: Host) -> &Process {
+        let running = self.running.iter().find(|(on, _)| *on == host);
+        &running.expect("it runs").1
+    }
+
     /// Kills a server.
     pub(crate) fn kill(&mut self, host: Host) {
         let at = self.running.iter().position(|(on, _)| *on == host);

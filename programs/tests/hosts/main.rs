@@ -8,6 +8,7 @@ mod containers;
 mod cuts;
 mod lan;
 mod large;
+mod mute;
 mod names;
 mod unplugged;
 mod vanished;
@@ -19,7 +20,7 @@ use libtest_mimic::{Arguments, Completion, Trial};
 /// The name of a test, and its function.
 type Scenario = (&'static str, fn());
 
-const SCENARIOS: [Scenario; 24] = [
+const SCENARIOS: [Scenario; 27] = [
     (
         "a_server_that_is_the_first_process_of_a_container_exits_on_sigterm",
         containers::first_process,
@@ -115,6 +116,18 @@ const SCENARIOS: [Scenario; 24] = [
     (
         "an_http_waiter_at_an_unplugged_backup_is_not_granted_a_held_lock",
         unplugged::waiter_at_the_backup,
+    ),
+    (
+        "a_primary_that_cannot_send_grants_no_held_lock",
+        mute::primary,
+    ),
+    (
+        "a_backup_that_cannot_send_grants_no_held_lock",
+        mute::backup,
+    ),
+    (
+        "a_survivor_serves_the_connections_that_are_older_than_the_outage",
+        mute::survivor,
     ),
 ];
 

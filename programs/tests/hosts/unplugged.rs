@@ -138,7 +138,7 @@ fn grants_only_at_the_survivor(unplugged: Host, survivor: Host) {
     assert_eq!(printed(served), "200");
 }
 
-fn pair() -> Lan {
+pub(crate) fn pair() -> Lan {
     let mut lan = Lan::new();
     start(&mut lan, Host::A);
     start(&mut lan, Host::B);

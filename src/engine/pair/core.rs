@@ -77,7 +77,7 @@ pub(crate) struct Core<T> {
     relays: RelayTable<T>,
     /// Exists from a failover for silence until the peer joins or this server steps down.
     solo: Option<SoloRecord>,
-    /// Exists from the same failover until a client hears from this server, or the peer is found.
+    /// Exists from the same failover until a check has passed, or the peer is found.
     isolation: Option<Isolation<T>>,
     /// What the peer has last reported to have served alone.
     peer_served: Option<Served>,

@@ -41,8 +41,10 @@ pub(super) struct FailureDetector {
 pub(super) enum Contact {
     /// A session's request has arrived.
     Incoming,
-    /// Its client has also heard from this server, or the peer's host has accepted a connection.
+    /// Its client has also heard from this server.
     TwoWay,
+    /// The peer's host has accepted a connection.
+    PeerHost,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -147,7 +149,11 @@ impl FailureDetector {
     /// Begins a short probe, if a contact has come too late for the one that is over.
     pub(super) fn begin_last_probe(&mut self, now: Now) -> Option<ProbeId> {
         let (contact, _) = self.contact.filter(|(_, checked)| *checked > now)?;
-        let ends = now.after(self.probe_time());
+        let ends = now.after(match contact {
+            // The network is back, so a busy peer gets more time to answer.
+            Contact::PeerHost => self.check_time(),
+            Contact::Incoming | Contact::TwoWay => self.probe_time(),
+        });
         self.contact = Some((contact, ends));
         Some(self.begin_probe(Now(ends.0.saturating_sub(self.peer_timeout))))
     }

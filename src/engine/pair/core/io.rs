@@ -36,7 +36,8 @@ pub(crate) struct Settings {
     pub(crate) me: ServerId,
     /// Whether this server may form a view alone when no peer answers (`--alone`).
     pub(crate) standalone: bool,
-    /// Whether the peer may be on another machine, so that a dial can have to wait for ARP.
+    /// Whether the peer may be on another machine. Only then can a dial have to wait for ARP, or a
+    /// link fail in one direction.
     pub(crate) peer_is_remote: bool,
     /// Whether a proxy on this machine may accept the connections to the peer (`--peer-addr`).
     pub(crate) peer_is_proxied: bool,

@@ -4,6 +4,7 @@ mod cut;
 mod edges;
 mod explore;
 mod limits;
+mod mute;
 mod obstacles;
 mod reconcile;
 mod retained;

@@ -33,9 +33,7 @@ impl<T> Core<T> {
         if self.detector.is_probing() {
             self.probe(now, effects);
         }
-        if self.check_ends().is_some() {
-            self.begin_check(now, effects);
-        }
+        self.restart_checks(now, effects);
         let Some(late) = late else { return };
         // [M8] The peer may have taken over, answered clients and stopped since.
         if self.has_partner() {

@@ -32,13 +32,36 @@ pub(super) fn may_answer_late(request: &mut Request, machine: &Machine) -> bool 
     }
 }
 
-/// Whether a request that has just arrived only renews a session that this server knows.
-pub(super) fn is_renewal(request: &Request, machine: &Machine) -> bool {
+/// Whether a request that has just arrived only renews a session that this server knows. One that
+/// lists the session's grants does more if the server `may_have_granted` something alone.
+pub(super) fn is_renewal(
+    request: &Request,
+    machine: &Machine,
+    own_view: View,
+    may_have_granted: bool,
+) -> bool {
     let (client, session) = match *request {
-        Request::KeepAlive { client, session }
-        | Request::Grants {
+        Request::KeepAlive { client, session } => (client, session),
+        // HTTP sessions and tickets renew by these.
+        Request::Grants {
             client, session, ..
-        } => (client, session),
+        }
+        | Request::Holdings {
+            client, session, ..
+        } if !may_have_granted => (client, session),
+        // The answer to a poll in another view has only this server's view.
+        Request::Poll {
+            client,
+            session,
+            view,
+            ..
+        }
+        | Request::LongPoll {
+            client,
+            session,
+            view,
+            ..
+        } if view != own_view => (client, session),
         // The clerks of the first releases renew by polls.
         Request::Poll {
             client,

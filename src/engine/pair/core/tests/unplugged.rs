@@ -12,18 +12,18 @@ use crate::engine::pair::protocol::{FrameAnswer, PeerState};
 use crate::service::{Answer, Refusal, Request, RoleName};
 use crate::types::{Seq, ServerId, View};
 
-const LONG_CHECK: Duration = PEER_TIMEOUT.checked_div(4).expect("not by zero");
-const SHORT_CHECK: Duration = PEER_TIMEOUT.checked_div(32).expect("not by zero");
+pub(super) const LONG_CHECK: Duration = PEER_TIMEOUT.checked_div(4).expect("not by zero");
+pub(super) const SHORT_CHECK: Duration = PEER_TIMEOUT.checked_div(32).expect("not by zero");
 const INSTANT: Duration = Duration::from_millis(1);
 
-const YES: Result<Answer, Refusal> = Ok(Answer::Call(true));
-const NO: Result<Answer, Refusal> = Ok(Answer::Call(false));
+pub(super) const YES: Result<Answer, Refusal> = Ok(Answer::Call(true));
+pub(super) const NO: Result<Answer, Refusal> = Ok(Answer::Call(false));
 
 fn is_announcement(envelope: &Envelope) -> bool {
     matches!(envelope.message, Message::AnnounceView { .. })
 }
 
-fn is_probe(envelope: &Envelope) -> bool {
+pub(super) fn is_probe(envelope: &Envelope) -> bool {
     matches!(envelope.message, Message::Probe { .. })
 }
 
@@ -44,19 +44,19 @@ fn read() -> Request {
     Request::IsHeld { name: name("x") }
 }
 
-fn reports_loss(world: &World) -> bool {
+pub(super) fn reports_loss(world: &World) -> bool {
     let mut events = world.events(A).iter().chain(world.events(B));
     events.any(|event| event.to_string().contains("is lost"))
 }
 
 /// Returns how long a request waits for its answer, which must not be a refusal.
-fn delay(world: &mut World, server: ServerId, request: Request) -> Duration {
+pub(super) fn delay(world: &mut World, server: ServerId, request: Request) -> Duration {
     let begun = world.now;
     world.answer(server, request).expect("an answer");
     world.now.saturating_sub(begun)
 }
 
-fn run_until_alone(world: &mut World, server: ServerId) {
+pub(super) fn run_until_alone(world: &mut World, server: ServerId) {
     let limit = world.now + PEER_TIMEOUT * 2;
     while world.role(server) != RoleName::Standalone {
         assert!(world.now < limit, "{server} does not continue alone");
@@ -74,7 +74,7 @@ fn http_request(world: &World) -> Arrival<Now> {
 }
 
 /// A clerk's request from another host, on a new connection.
-fn from_afar(world: &World) -> Arrival<Now> {
+pub(super) fn from_afar(world: &World) -> Arrival<Now> {
     Arrival {
         last_heard: Some(Now(world.now)),
         http_request: None,
@@ -82,7 +82,7 @@ fn from_afar(world: &World) -> Arrival<Now> {
     }
 }
 
-fn grants(session: &TestSession) -> Request {
+pub(super) fn grants(session: &TestSession) -> Request {
     Request::Grants {
         client: session.0.id,
         session: session.0.session,
@@ -406,22 +406,6 @@ fn m13_an_idle_server_that_retires_leaves_its_peer_the_state() {
 }
 
 #[test]
-fn m13_a_server_that_was_heard_beats_one_that_only_received() {
-    let mut world = World::new().whole();
-    let mut client = world.open_session(A, 1);
-    world.cut();
-    let unanswered = client.lock("x");
-    for _ in 0..5 {
-        world.ask(B, unanswered.clone());
-    }
-    assert_eq!(world.answer(A, unanswered), YES);
-    assert_eq!(world.answer(A, client.lock("y")), YES);
-    world.end(B);
-    world.heal();
-    assert!(world.is_held(A, "y"));
-}
-
-#[test]
 fn m13_two_servers_under_equal_loads_do_not_overtake_each_other_for_ever() {
     let mut world = World::new().whole();
     let mut clients = [1, 2].map(|id| world.open_session(A, id));
@@ -459,16 +443,11 @@ fn beside_an_older_release_nothing_waits_and_the_higher_view_wins() {
 
 #[test]
 fn m14_a_server_that_returns_passes_a_request_on_to_its_peer() {
-    for (survivor, has_received) in [(A, false), (B, false), (A, true), (B, true)] {
+    for survivor in [A, B] {
         let mut world = World::new().whole();
         let mut first = world.open_session(A, 1);
         let mut second = world.open_session(A, 2);
         world.cut();
-        let hedged = first.lock("y");
-        if has_received {
-            world.ask(survivor.peer(), hedged.clone());
-        }
-        assert_eq!(world.answer(survivor, hedged), YES);
         assert_eq!(world.answer(survivor, first.lock("x")), YES);
         world.mend();
         world.take(|_| true);
@@ -477,16 +456,13 @@ fn m14_a_server_that_returns_passes_a_request_on_to_its_peer() {
 }
 
 #[test]
-fn m14_after_a_quiet_failover_requests_wait_until_a_client_was_heard() {
+fn m14_after_a_quiet_failover_only_the_first_request_waits() {
     let mut world = World::new().whole();
-    let [mut first, mut second, mut third] = [1, 2, 3].map(|id| world.open_session(A, id));
+    let [mut first, mut second] = [1, 2].map(|id| world.open_session(A, id));
     world.cut();
     assert_eq!(delay(&mut world, B, read()), Duration::ZERO);
     assert_eq!(delay(&mut world, B, first.lock("x")), LONG_CHECK);
-    assert_eq!(delay(&mut world, B, second.lock("x")), SHORT_CHECK);
-    world.run(PEER_TIMEOUT * 4);
-    assert_eq!(delay(&mut world, B, first.unlock("x")), Duration::ZERO);
-    assert_eq!(delay(&mut world, B, third.lock("x")), Duration::ZERO);
+    assert_eq!(delay(&mut world, B, second.lock("x")), Duration::ZERO);
 }
 
 #[test]
@@ -494,13 +470,14 @@ fn m14_a_new_connection_or_a_poll_in_the_new_view_ends_the_checks() {
     for by_poll in [false, true] {
         let mut world = World::new().whole();
         let mut session = TestSession::open(&mut world, A, 1);
+        world.core_mut(B).settings.peer_is_remote = true;
         world.cut();
         if by_poll {
             world.ask(B, session.poll_in(world.view(B).expect("primary"), 0));
         } else {
             world.ask_with(B, grants(&session), http_request(&world));
         }
-        world.run(PEER_TIMEOUT);
+        world.run(PEER_TIMEOUT + SHORT_CHECK);
         assert_eq!(delay(&mut world, B, session.acquire("x")), Duration::ZERO);
     }
 }
@@ -531,10 +508,11 @@ fn m14_the_first_check_outlasts_arp_but_lets_renewals_pass() {
     let renewal = world.ask_with(B, grants(&holder), http_request(&world));
     let confirmation = world.ask_with(B, grants(&waiter), waiting);
     assert_eq!(delay(&mut world, B, holder.keep_alive()), SHORT_CHECK);
-    assert_eq!(delay(&mut world, B, holder.poll(0)), Duration::ZERO);
+    assert_eq!(delay(&mut world, B, holder.poll(0)), SHORT_CHECK);
     assert!(matches!(world.reply_to(renewal), Some(Ok(_))));
     assert_eq!(world.reply_to(confirmation), None);
-    assert_eq!(delay(&mut world, B, holder.acquire("x")), PEER_TIMEOUT);
+    let rest = delay(&mut world, B, holder.acquire("x"));
+    assert_eq!(rest + SHORT_CHECK, PEER_TIMEOUT);
     assert!(matches!(world.reply_to(confirmation), Some(Ok(_))));
 }
 
@@ -552,6 +530,8 @@ fn m14_nothing_waits_after_a_busy_failover_or_a_crash() {
             delay(&mut world, survivor, second.lock("x")),
             Duration::ZERO
         );
+        world.run(PEER_TIMEOUT);
+        assert_eq!(delay(&mut world, survivor, first.lock("y")), Duration::ZERO);
 
         let mut world = World::new().whole();
         let mut client = world.open_session(A, 1);

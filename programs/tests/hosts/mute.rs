@@ -1,0 +1,127 @@
+//! A server whose link carries only incoming packets for a while.
+//!
+//! Requests reach it on the connections that are open, and TCP delivers its replies afterwards.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
+use std::time::Duration;
+
+use lockservice::{Clerk, Servers};
+use lockservice_test_support::launch::wait_for_log;
+use tokio::time::{sleep, timeout};
+
+use crate::lan::{Host, LONG, Lan, PEER_TIMEOUT};
+use crate::unplugged::pair;
+
+/// The time limit of an impatient caller.
+const PATIENCE: Duration = Duration::from_millis(50);
+
+/// For how long requests are sent to the mute server. It outlasts the time after which a further
+/// request shows that the server is heard, and the check that follows.
+const ASKING: Duration = PEER_TIMEOUT.saturating_mul(4);
+
+pub(crate) fn primary() {
+    grants_no_held_lock(Host::A, Host::B);
+}
+
+pub(crate) fn backup() {
+    grants_no_held_lock(Host::B, Host::A);
+}
+
+fn grants_no_held_lock(mute: Host, survivor: Host) {
+    let lan = pair();
+    let (locked, status) = lan.visit(Host::C, async || {
+        let holder = clerk_of(survivor).await;
+        let patient = clerk_of(mute).await;
+        let impatient = clerk_of(mute).await;
+        let mut http = http_connection(mute);
+        for host in [survivor, Host::C] {
+            lan.filter(host, &format!("ip saddr {} drop", mute.ip()));
+        }
+        assert_eq!(holder.lock("flag").await, Ok(true));
+        let _guard = holder.acquire("contended").await.expect("it is free");
+        wait_for_log(lan.server(mute), "standalone").await;
+
+        send_acquire(&mut http, mute);
+        let outage = async {
+            let _ = timeout(ASKING, lock_impatiently(&impatient)).await;
+            for host in [survivor, Host::C] {
+                lan.filter_nothing(host);
+            }
+        };
+        // A clerk would give up its connection if it had to wait for much longer.
+        let lock = async {
+            sleep(ASKING.saturating_sub(PEER_TIMEOUT)).await;
+            patient.lock("flag").await
+        };
+        let (locked, ()) = tokio::join!(lock, outage);
+        let status = tokio::task::spawn_blocking(move || read_status(&mut http));
+        (locked, status.await.expect("a response"))
+    });
+    assert_eq!((locked, &*status), (Ok(false), "503"));
+}
+
+/// The control: the same requests succeed at a server that can send, without a new connection.
+pub(crate) fn survivor() {
+    let lan = pair();
+    lan.visit(Host::C, async || {
+        let mut http = http_connection(Host::B);
+        lan.detach(Host::A);
+        wait_for_log(lan.server(Host::B), "standalone").await;
+        for expected in ["503", "200"] {
+            send_acquire(&mut http, Host::B);
+            assert_eq!(read_status(&mut http), expected);
+        }
+    });
+    lan.attach(Host::A);
+    lan.wait_whole();
+    lan.visit(Host::C, async || {
+        let clerk = Lan::clerk().await;
+        lan.detach(Host::A);
+        let served = timeout(LONG, lock_impatiently(&clerk)).await;
+        served.expect("a caller that repeats no request is served");
+    });
+}
+
+async fn clerk_of(server: Host) -> Clerk {
+    let only = Servers::of([format!("{}:5100", server.ip())]).expect("an address");
+    let builder = Clerk::builder(only).discovery(false).timeout(LONG);
+    builder.connect().await.expect("it answers")
+}
+
+/// Gives up one call after the other, until one is answered.
+async fn lock_impatiently(clerk: &Clerk) {
+    while !matches!(timeout(PATIENCE, clerk.lock("other")).await, Ok(Ok(_))) {
+        sleep(PATIENCE).await;
+    }
+}
+
+/// Opens a connection, and uses it once, so that the server keeps it.
+fn http_connection(server: Host) -> BufReader<TcpStream> {
+    let mut stream = TcpStream::connect((server.ip(), 5190)).expect("it listens");
+    stream.set_read_timeout(Some(LONG)).expect("a socket");
+    let request = format!("GET /v1/locks HTTP/1.1\r\nHost: {}\r\n\r\n", server.ip());
+    stream.write_all(request.as_bytes()).expect("it is open");
+    let mut http = BufReader::new(stream);
+    assert_eq!(read_status(&mut http), "200");
+    http
+}
+
+fn send_acquire(http: &mut BufReader<TcpStream>, server: Host) {
+    let form = "name=contended&lease=60s&wait=0s";
+    let request = format!(
+        "POST /v1/locks/acquire HTTP/1.1\r\nHost: {}\r\nContent-Length: {}\r\n\
+         Content-Type: application/x-www-form-urlencoded\r\n\r\n{form}",
+        server.ip(),
+        form.len()
+    );
+    let written = http.get_mut().write_all(request.as_bytes());
+    written.expect("it is open");
+}
+
+/// Skips the rest of the previous response, and returns the status of the next one.
+fn read_status(http: &mut BufReader<TcpStream>) -> String {
+    let mut lines = http.lines().map(|line| line.expect("it is open"));
+    let status = lines.find_map(|line| Some(line.split_once("HTTP/1.1 ")?.1[..3].to_owned()));
+    status.expect("a response")
+}
