@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use lockservice::clerk::Clerk;
+use lockservice::clerk::{Clerk, status};
 use lockservice::service::RoleName;
 use lockservice::testkit::invariants::replicas_agree;
 use lockservice::transport::Servers;
@@ -61,9 +61,24 @@ async fn unplug(context: &Context, server: ServerId, outage: Duration) {
     let is_mute = context.faults().is_mute(server);
     let state = if is_mute { "mute" } else { "unplugged" };
     context.log(format_args!("{server} is {state}"));
-    pass(outage).await;
+    let _ = timeout(outage, loses_state(context, server.peer())).await;
     context.faults().set_unplugged(None);
     context.log(format_args!("{server} is plugged in"));
+}
+
+/// Waits until `server` has no state. That happens if its peer wins between two outages, and is
+/// then a second failure before the pair is whole: nobody renews a lease until the outage ends.
+async fn loses_state(context: &Context, server: ServerId) {
+    let only = Servers::of([format!("{}:5100", host(server))]).expect("an address");
+    let network = context.network("scheduler");
+    loop {
+        pass(context.peer_timeout()).await;
+        let mut reports = status(&network, &only, context.peer_timeout()).await;
+        let status = reports.remove(0).status;
+        if status.is_ok_and(|it| it.role == RoleName::Starting) {
+            return;
+        }
+    }
 }
 
 fn unplugged(seed: u64) -> RunSpec {
