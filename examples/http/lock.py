@@ -65,7 +65,11 @@ def ask(
             status = getattr(error, "code", 503)
             if status < 500 and status not in (408, 429):
                 raise
-            causes[url], _failed_at[url] = str(error), time.monotonic()
+            # A server that has lost its peer may refuse once, and the next server is that peer.
+            asks_again = getattr(error, "code", 0) == 503 and not tries and url not in causes
+            causes[url] = str(error)
+            if not asks_again:
+                _failed_at[url] = time.monotonic()
         time.sleep(0.1 if attempt % len(urls) else 1)
     raise TimeoutError(f"no server responded: {causes}")
 

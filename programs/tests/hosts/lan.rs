@@ -37,7 +37,8 @@ done
 "#;
 
 /// The required tools, each with an option that shows that it works.
-const TOOLS: [(&str, &str); 7] = [
+const TOOLS: [(&str, &str); 8] = [
+    ("python3", "-V"),
     ("curl", "-V"),
     ("unshare", "-V"),
     ("ip", "-V"),

@@ -1,8 +1,8 @@
 //! Pairs whose servers and clients are on separate hosts: network namespaces, with real links and
 //! real packet filters.
 //!
-//! Needs root, `ip`, `nft`, `ss` and `curl`. Where one is missing, each test says so and counts as
-//! ignored.
+//! Needs root, `ip`, `nft`, `ss`, `curl` and `python3`. Where one is missing, each test says so and
+//! counts as ignored.
 
 mod containers;
 mod cuts;
@@ -20,7 +20,7 @@ use libtest_mimic::{Arguments, Completion, Trial};
 /// The name of a test, and its function.
 type Scenario = (&'static str, fn());
 
-const SCENARIOS: [Scenario; 27] = [
+const SCENARIOS: [Scenario; 28] = [
     (
         "a_server_that_is_the_first_process_of_a_container_exits_on_sigterm",
         containers::first_process,
@@ -128,6 +128,10 @@ const SCENARIOS: [Scenario; 27] = [
     (
         "a_survivor_serves_the_connections_that_are_older_than_the_outage",
         mute::survivor,
+    ),
+    (
+        "the_python_example_repeats_a_refused_wait_at_the_survivor",
+        unplugged::python_example,
     ),
 ];
 

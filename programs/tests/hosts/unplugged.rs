@@ -138,6 +138,27 @@ fn grants_only_at_the_survivor(unplugged: Host, survivor: Host) {
     assert_eq!(printed(served), "200");
 }
 
+/// The holder is dead, so no request tells the survivor that it is heard before it ends the wait.
+pub(crate) fn python_example() {
+    const EXAMPLES: &str = concat!(
+        "PYTHONPATH=",
+        env!("CARGO_MANIFEST_DIR"),
+        "/../examples/http"
+    );
+    const PROGRAM: &str = "from lock import lock\nwith lock('contended'): print('ran')";
+    let lan = pair();
+    lan.silence(Host::D, Host::B.ip());
+    let urls = "LOCK_URLS=http://a:5190,http://b:5190";
+    let command = [EXAMPLES, urls, "timeout", "60", "python3", "-Bc", PROGRAM];
+    let holder = hold(&lan);
+    let waiter = lan.spawn(Host::D, "env", &command);
+    wait_for_waiters(&lan, 1);
+    lan.detach(Host::C);
+    lan.detach(Host::B);
+    assert_eq!(printed(waiter), "ran\n");
+    printed(holder);
+}
+
 pub(crate) fn pair() -> Lan {
     let mut lan = Lan::new();
     start(&mut lan, Host::A);

@@ -13,26 +13,27 @@
 //! not refused, and have a short check of their own. Reads never wait, and prove nothing: a monitor
 //! may run on the isolated host.
 
+mod checks;
 mod requests;
 
+#[cfg(test)]
 use std::time::Duration;
 
+use self::checks::Check;
 use self::requests::{has_locks, is_heard_since, is_read, is_renewal, may_answer_late};
 use super::failure_detector::Contact;
 use super::pending_answers::PendingAnswer;
+use super::replication_queue::ReplicationQueue;
 use super::split_brain::SoloRecord;
 #[cfg(test)]
 use super::tests::Names;
-use super::{Core, Effect, FailureCause, Now, Role, Via};
+use super::{Core, Effect, FailureCause, Now, Role};
 use crate::engine::Arrival;
 use crate::engine::leader::PendingRequest;
 use crate::engine::pair::protocol::SERVED_VERSION;
+use crate::machine::Machine;
 use crate::service::{Answer, Refusal, Request};
-use crate::types::View;
-
-/// How often Linux repeats an ARP request. When a cable is plugged in again, a client can get
-/// through that much sooner than a probe.
-const ARP_INTERVAL: Duration = Duration::from_secs(1);
+use crate::types::{Token, View};
 
 /// The state of a standalone primary that may be cut off from its clients too.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,8 +41,8 @@ pub(super) struct Isolation<T> {
     failed_over: Now,
     /// The best contact before the failover. A probe has had the time to find the peer since.
     contact: Option<Contact>,
-    /// Whether this server had applied commands that the peer had not acknowledged.
-    was_ahead: bool,
+    /// The peer has every grant up to this token.
+    replicated: Token,
     /// Whether the peer's host has accepted a connection since the peer fell silent.
     has_reached_host: bool,
     /// The check that ends the isolation.
@@ -49,16 +50,6 @@ pub(super) struct Isolation<T> {
     /// A short lease has no time for that check, which can be long.
     renewals: Option<Check<T>>,
 }
-
-/// A check in progress.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Check<T> {
-    ends: Now,
-    /// The requests that wait for it. The limits on requests in flight bound them.
-    held: Vec<Held<T>>,
-}
-
-type Held<T> = (PendingRequest<T>, Arrival<Now>);
 
 /// What happens to a session's request.
 enum Admission {
@@ -70,15 +61,6 @@ enum Admission {
     Hold,
     /// It waits for the check of renewals.
     HoldRenewal,
-}
-
-impl<T> Check<T> {
-    const fn until(ends: Now) -> Self {
-        Self {
-            ends,
-            held: Vec::new(),
-        }
-    }
 }
 
 impl<T> Isolation<T> {
@@ -113,10 +95,13 @@ impl<T> Core<T> {
     /// Notes a request that arrives while the peer is silent. The probe in progress is its check.
     pub(super) fn note_arrival(&mut self, now: Now, request: &mut Request, arrival: Arrival<Now>) {
         let silent_since = self.detector.silent_since();
-        if now < silent_since || self.machine().is_none_or(|it| is_read(request, it)) {
+        let is_silent = self.has_partner() && now >= silent_since;
+        if !is_silent || self.machine().is_none_or(|it| is_read(request, it)) {
             return;
         }
-        let contact = if arrival.last_heard > Some(silent_since) || !self.settings.peer_is_remote {
+        let is_heard =
+            arrival.last_heard > Some(silent_since) && !self.is_local_upkeep(request, arrival);
+        let contact = if is_heard || !self.settings.peer_is_remote {
             Contact::TwoWay
         } else {
             Contact::Incoming
@@ -152,15 +137,11 @@ impl<T> Core<T> {
             return;
         }
         let contact = self.detector.contact();
-        let was_ahead = match &self.role {
-            Role::Primary(it) => it.queue().is_some_and(|q| q.acked() < it.machine.op()),
-            Role::Starting(_) | Role::Backup(_) | Role::Retired(_) => false,
-        };
         self.solo = Some(SoloRecord::new(view, self.detector.silent_since()));
         self.isolation = Some(Isolation {
             failed_over: now,
             contact,
-            was_ahead,
+            replicated: self.replicated_token(),
             has_reached_host: contact == Some(Contact::PeerHost),
             check: None,
             renewals: None,
@@ -182,13 +163,30 @@ impl<T> Core<T> {
         isolation.could_send() || isolation.contact.is_some() && only_renews
     }
 
+    /// The token up to which the peer is known to have every grant.
+    fn replicated_token(&self) -> Token {
+        let acked = match (&self.isolation, &self.role) {
+            (Some(isolation), _) => Some(isolation.replicated),
+            (None, Role::Primary(it)) => it.queue().and_then(ReplicationQueue::acked_token),
+            (None, _) => None,
+        };
+        let highest = self.machine().map_or(Token(0), Machine::highest_token);
+        acked.unwrap_or(highest)
+    }
+
     fn is_renewal(&self, request: &Request) -> bool {
-        let (Some(solo), Role::Primary(primary)) = (&self.solo, &self.role) else {
+        let (Some(machine), Some(view)) = (self.machine(), self.peer_state().view()) else {
             return false;
         };
-        let was_ahead = self.isolation.as_ref().is_some_and(|it| it.was_ahead);
-        let may_have_granted = was_ahead || solo.may_have_granted;
-        is_renewal(request, &primary.machine, primary.view, may_have_granted)
+        is_renewal(request, machine, view, self.replicated_token())
+    }
+
+    /// Whether a client on this server's own host renews or polls. It does so by itself, also while
+    /// the host is unplugged, which must not end the protection of the clients on other hosts.
+    fn is_local_upkeep(&self, request: &Request, arrival: Arrival<Now>) -> bool {
+        let own_view = self.peer_state().view();
+        let polls = matches!(request, Request::LongPoll { view, .. } if Some(*view) == own_view);
+        self.settings.peer_is_remote && !arrival.is_remote && (polls || self.is_renewal(request))
     }
 
     /// [M15] Returns the reply for an answer that waited for the backup until the failover.
@@ -285,7 +283,8 @@ impl<T> Core<T> {
             return false;
         };
         let may_be_mute = self.settings.peer_is_remote && !isolation.could_send();
-        self.is_fresh(arrival) && (!may_be_mute || self.is_heard(request, arrival))
+        let is_heard = self.is_heard(request, arrival) && !self.is_local_upkeep(request, arrival);
+        self.is_fresh(arrival) && (is_heard || !may_be_mute)
     }
 
     fn admit(&self, now: Now, request: &mut Request, arrival: Arrival<Now>) -> Admission {
@@ -297,132 +296,13 @@ impl<T> Core<T> {
         let machine = self.machine();
         if isolation.could_send() && (is_recent || !is_fresh) {
             Admission::Serve
-        } else if is_fresh && self.is_renewal(request) {
+        } else if is_fresh && (self.is_renewal(request) || self.is_local_upkeep(request, arrival)) {
             Admission::HoldRenewal
         } else if !is_fresh && machine.is_some_and(|it| may_answer_late(request, it)) {
             // [M15] The gateway continues an older HTTP request, whose client may be out of reach.
             Admission::Pass
         } else {
             Admission::Hold
-        }
-    }
-
-    /// [M14] Makes a request wait for the check in progress. Without one, it refuses the request: a
-    /// client that repeats it has heard this server.
-    fn hold(
-        &mut self,
-        pending: PendingRequest<T>,
-        arrival: Arrival<Now>,
-        effects: &mut Vec<Effect<T>>,
-    ) {
-        match self.isolation.as_mut().and_then(|it| it.check.as_mut()) {
-            Some(check) => check.held.push((pending, arrival)),
-            None => effects.push(Effect::refusal(pending.to, Refusal::NotReady)),
-        }
-    }
-
-    /// Makes a renewal wait for a short check, and begins one unless one is in progress.
-    fn hold_renewal(
-        &mut self,
-        now: Now,
-        pending: PendingRequest<T>,
-        arrival: Arrival<Now>,
-        effects: &mut Vec<Effect<T>>,
-    ) {
-        let Some(isolation) = &mut self.isolation else {
-            return;
-        };
-        // A new probe would void that of the other check.
-        let needs_probe = isolation.check_ends().is_none();
-        let ends = now.after(self.detector.probe_time());
-        let check = isolation.renewals.get_or_insert_with(|| Check::until(ends));
-        check.held.push((pending, arrival));
-        if needs_probe {
-            self.probe(now, effects);
-        }
-    }
-
-    /// Begins the check that ends the isolation, or begins it again.
-    fn begin_check(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
-        let ends = now.after(self.check_length(now));
-        if let Some(isolation) = &mut self.isolation {
-            isolation
-                .check
-                .get_or_insert_with(|| Check::until(ends))
-                .ends = ends;
-            self.probe(now, effects);
-        }
-    }
-
-    /// Only the check after a quiet failover is long. In a busy one, clients have waited already.
-    fn check_length(&self, now: Now) -> Duration {
-        let short = self.detector.probe_time();
-        let long = self.detector.check_time();
-        let was_quiet = self.isolation.as_ref().is_some_and(|it| match it.contact {
-            None => now.since(it.failed_over) >= long,
-            // A refused client may try the silent server before it repeats its request here.
-            Some(Contact::Incoming) => now.since(it.failed_over) >= self.settings.peer_timeout,
-            Some(Contact::TwoWay | Contact::PeerHost) => false,
-        });
-        if !was_quiet {
-            short
-        } else if self.settings.peer_is_remote {
-            long.max(ARP_INTERVAL.min(self.settings.peer_timeout) + short)
-        } else {
-            long
-        }
-    }
-
-    /// [M1] Begins the checks in progress again, because this server was paused.
-    pub(super) fn restart_checks(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
-        let Some(isolation) = &mut self.isolation else {
-            return;
-        };
-        if let Some(renewals) = &mut isolation.renewals {
-            renewals.ends = now.after(self.detector.probe_time());
-        }
-        if isolation.check.is_some() {
-            self.begin_check(now, effects);
-        }
-    }
-
-    /// Serves the requests whose check has found no peer with a better claim.
-    pub(super) fn end_check_if_due(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
-        let Some(isolation) = &mut self.isolation else {
-            return;
-        };
-        let renewals = isolation.renewals.take_if(|it| it.ends <= now);
-        let check = isolation.check.take_if(|it| it.ends <= now);
-        if check.is_some() && self.solo.as_ref().is_some_and(|it| !it.yields) {
-            self.end_isolation(now, effects);
-        }
-        for (pending, arrival) in renewals.into_iter().chain(check).flat_map(|it| it.held) {
-            self.serve(now, pending, arrival, effects);
-        }
-    }
-
-    fn take_held(&mut self) -> impl Iterator<Item = Held<T>> + use<T> {
-        let isolation = self.isolation.take().into_iter();
-        let checks = isolation.flat_map(|it| it.renewals.into_iter().chain(it.check));
-        checks.flat_map(|it| it.held)
-    }
-
-    /// Ends the checks, and serves the requests that wait for one.
-    pub(super) fn end_isolation(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
-        for (pending, arrival) in self.take_held() {
-            self.serve(now, pending, arrival, effects);
-        }
-    }
-
-    /// Passes the requests that wait for a check on to the peer, as this server has no state now.
-    pub(super) fn reroute_held(&mut self, effects: &mut Vec<Effect<T>>) {
-        for (pending, _) in self.take_held() {
-            let PendingRequest { to, via, request } = pending;
-            if via == Via::Client && !self.retiring {
-                self.relays.relay(to, request, false, effects);
-            } else {
-                effects.push(Effect::refusal(to, Refusal::NotReady));
-            }
         }
     }
 

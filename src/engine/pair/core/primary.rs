@@ -151,6 +151,7 @@ impl<T> Primary<T> {
     fn append(&mut self, now: Now, command: Command) -> Result<Answer, Refusal> {
         let issuer = self.view.primary;
         let op = self.machine.op().next();
+        let token = self.machine.highest_token();
         let outcome = self.leader.apply(&mut self.machine, &command, issuer);
         // The backup numbers forwarded commands by counting them.
         assert!(self.machine.op() == op, "a command takes one op number");
@@ -158,7 +159,7 @@ impl<T> Primary<T> {
             .leader
             .applied(now, &self.machine, self.view, &command, outcome);
         if let Some((queue, _)) = self.queue_and_machine() {
-            queue.push(command, now);
+            queue.push(command, token, now);
         }
         answer
     }

@@ -1,9 +1,10 @@
 //! Sorts requests by the harm that an answer from an old state would do, and by what they prove.
 
+use crate::config::MAX_HOLDINGS;
 use crate::engine::{Arrival, Now};
 use crate::machine::Machine;
-use crate::service::Request;
-use crate::types::View;
+use crate::service::{HoldingState, Request};
+use crate::types::{Seq, SessionId, Token, View};
 
 /// Whether the request may come from a client that only reads. Each clerk has a session without a
 /// lease, which holds nothing, and which it replaces if the servers do not know it.
@@ -33,22 +34,26 @@ pub(super) fn may_answer_late(request: &mut Request, machine: &Machine) -> bool 
 }
 
 /// Whether a request that has just arrived only renews a session that this server knows. One that
-/// lists the session's grants does more if the server `may_have_granted` something alone.
+/// lists the session's grants does more if the peer may lack one: it has those up to `replicated`.
 pub(super) fn is_renewal(
     request: &Request,
     machine: &Machine,
     own_view: View,
-    may_have_granted: bool,
+    replicated: Token,
 ) -> bool {
     let (client, session) = match *request {
         Request::KeepAlive { client, session } => (client, session),
         // HTTP sessions and tickets renew by these.
         Request::Grants {
-            client, session, ..
+            client,
+            session,
+            from,
         }
         | Request::Holdings {
-            client, session, ..
-        } if !may_have_granted => (client, session),
+            client,
+            session,
+            from,
+        } if !lists_token_above(replicated, machine, session, from) => (client, session),
         // The answer to a poll in another view has only this server's view.
         Request::Poll {
             client,
@@ -73,6 +78,12 @@ pub(super) fn is_renewal(
     };
     let info = machine.session(session);
     info.is_some_and(|it| it.client.is_same(client))
+}
+
+fn lists_token_above(limit: Token, machine: &Machine, session: SessionId, from: Seq) -> bool {
+    let page = machine.holdings(session, from, MAX_HOLDINGS);
+    let mut states = page.holdings.iter().map(|it| it.state);
+    states.any(|it| matches!(it, HoldingState::Held { token, .. } if token > limit))
 }
 
 /// Whether the request's session holds a lock or waits for one.

@@ -9,6 +9,7 @@ use super::unplugged::{
 };
 use super::world::{PEER_TIMEOUT, World};
 use super::{A, B};
+use crate::engine::Arrival;
 use crate::engine::pair::core::Input;
 use crate::service::{Answer, Refusal, Request, Revision};
 use crate::types::{ServerId, View};
@@ -46,12 +47,12 @@ fn wait_for_reply(world: &mut World, token: u32) -> (Result<Answer, Refusal>, Du
     }
 }
 
-fn long_poll(session: &TestSession) -> Request {
+fn long_poll(session: &TestSession, view: View) -> Request {
     Request::LongPoll {
         client: session.0.id,
         session: session.0.session,
         since: Revision(0),
-        view: View::first(A),
+        view,
     }
 }
 
@@ -138,7 +139,7 @@ fn m15_renewals_are_answered_though_nobody_has_heard_the_server() {
             holder.keep_alive(),
             holder.holdings(0),
             grants(&holder),
-            long_poll(&holder),
+            long_poll(&holder, View::first(A)),
         ];
         world.stop(server.peer());
         world.run(PEER_TIMEOUT / 2);
@@ -159,18 +160,47 @@ fn m15_renewals_are_answered_though_nobody_has_heard_the_server() {
 fn m15_a_renewal_lists_no_grant_that_the_peer_may_lack() {
     for by_expiry in [false, true] {
         let mut world = on_two_hosts();
-        let [mut holder, mut waiter] = [1, 2].map(|id| TestSession::open(&mut world, A, id));
+        let [mut holder, mut waiter, mut other] =
+            [1, 2, 3].map(|id| TestSession::open(&mut world, A, id));
         granted(world.answer(A, holder.acquire("x")));
         world.answer(A, waiter.acquire("x")).expect("queued");
+        granted(world.answer(A, other.acquire("y")));
         if !by_expiry {
             world.ask(A, holder.release(0));
         }
         world.cut();
         world.answer(A, waiter.keep_alive()).expect("alive");
+        world.answer(A, other.keep_alive()).expect("alive");
         world.run(LEASE * 3 / 4);
+        assert_eq!(delay(&mut world, A, grants(&other)), SHORT_CHECK);
         for listing in [grants(&waiter), waiter.holdings(0)] {
             assert_eq!(world.answer(A, listing), NOT_READY);
         }
+    }
+}
+
+#[test]
+fn m15_a_client_that_only_renews_on_the_servers_own_host_is_no_contact() {
+    let local = |world: &World| Arrival {
+        is_remote: false,
+        ..from_afar(world)
+    };
+    for server in [A, B] {
+        let mut world = on_two_hosts();
+        let [mut idle, mut remote] = [1, 2].map(|id| TestSession::open(&mut world, A, id));
+        world.stop(server.peer());
+        world.run(PEER_TIMEOUT / 2);
+        world.ask_with(server, idle.keep_alive(), local(&world));
+        run_until_alone(&mut world, server);
+        let poll = long_poll(&idle, world.view(server).expect("it is primary"));
+        let poll = world.ask_with(server, poll, local(&world));
+        let renewal = world.ask_with(server, idle.holdings(0), local(&world));
+        world.run(PEER_TIMEOUT);
+        assert!(matches!(world.reply_to(renewal), Some(Ok(_))));
+        assert_ne!(world.reply_to(poll), Some(NOT_READY));
+        assert_eq!(world.answer(server, remote.acquire("x")), NOT_READY);
+        let call = world.ask_with(server, idle.acquire("x"), local(&world));
+        granted(wait_for_reply(&mut world, call).0);
     }
 }
 

@@ -73,6 +73,13 @@ fn http_request(world: &World) -> Arrival<Now> {
     }
 }
 
+fn http_from_afar(world: &World) -> Arrival<Now> {
+    Arrival {
+        is_remote: true,
+        ..http_request(world)
+    }
+}
+
 /// A clerk's request from another host, on a new connection.
 pub(super) fn from_afar(world: &World) -> Arrival<Now> {
     Arrival {
@@ -473,9 +480,14 @@ fn m14_a_new_connection_or_a_poll_in_the_new_view_ends_the_checks() {
         world.core_mut(B).settings.peer_is_remote = true;
         world.cut();
         if by_poll {
-            world.ask(B, session.poll_in(world.view(B).expect("primary"), 0));
+            let poll = session.poll_in(world.view(B).expect("primary"), 0);
+            let on_old_connection = Arrival {
+                is_remote: true,
+                ..Arrival::UNKNOWN
+            };
+            world.ask_with(B, poll, on_old_connection);
         } else {
-            world.ask_with(B, grants(&session), http_request(&world));
+            world.ask_with(B, grants(&session), http_from_afar(&world));
         }
         world.run(PEER_TIMEOUT + SHORT_CHECK);
         assert_eq!(delay(&mut world, B, session.acquire("x")), Duration::ZERO);
@@ -505,7 +517,7 @@ fn m14_the_first_check_outlasts_arp_but_lets_renewals_pass() {
     let waiting = http_request(&world);
     world.core_mut(B).settings.peer_is_remote = true;
     world.cut();
-    let renewal = world.ask_with(B, grants(&holder), http_request(&world));
+    let renewal = world.ask_with(B, grants(&holder), http_from_afar(&world));
     let confirmation = world.ask_with(B, grants(&waiter), waiting);
     assert_eq!(delay(&mut world, B, holder.keep_alive()), SHORT_CHECK);
     assert_eq!(delay(&mut world, B, holder.poll(0)), SHORT_CHECK);
