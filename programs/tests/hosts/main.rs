@@ -17,6 +17,10 @@ use std::process::ExitCode;
 
 use libtest_mimic::{Arguments, Completion, Trial};
 
+/// How many scenarios run at once. They mostly wait, but each starts dozens of processes, and more
+/// would stretch a brief fault to a whole peer timeout on two cores.
+const AT_ONCE: usize = 10;
+
 /// The name of a test, and its function.
 type Scenario = (&'static str, fn());
 
@@ -149,7 +153,6 @@ fn main() -> ExitCode {
         })
     });
     let mut arguments = Arguments::from_args();
-    // All scenarios run at once, because they mostly wait, the longest for 20 s.
-    arguments.test_threads.get_or_insert(SCENARIOS.len());
+    arguments.test_threads.get_or_insert(AT_ONCE);
     libtest_mimic::run(&arguments, trials.into()).exit_code()
 }

@@ -31,8 +31,10 @@ pub(crate) fn hanging_resolver() {
         lan.ask_silent_name_server(host, 30);
         lan.set_names(host, "");
     }
-    // The rule resets open connections, and resets a new connection after its TCP handshake.
-    let reset = "ip saddr 10.77.0.2 tcp flags & syn == 0 counter reject with tcp reset";
+    // The rule resets only the open connection. If it hit the probes too, a busy machine could
+    // leave it in place for a whole peer timeout.
+    let reset = "ip saddr 10.77.0.2 ip protocol tcp numgen inc mod 1000000 == 0 \
+                 counter reject with tcp reset";
     lan.filter(Host::A, reset);
     lan.wait_filtered(Host::A, 1);
     lan.filter_nothing(Host::A);

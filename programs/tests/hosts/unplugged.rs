@@ -173,13 +173,15 @@ fn start(lan: &mut Lan, host: Host) {
 
 /// Does `work` during an outage of `host`, on which a monitor then reads until the outage ends.
 fn while_unplugged(lan: &Lan, host: Host, outage: Duration, work: impl FnOnce()) {
+    // The monitor looks for a lock without a lease, as the others may expire during `work`.
+    assert_eq!(printed(lockc(lan, "lock standing")), "true\n");
     lan.detach(host);
     let end = Instant::now() + outage;
     work();
     let mut has_read = false;
     wait("a monitor has read, and the outage is over", || {
         let read = lan.on(host, "sh", &["-c", MONITOR, LOCKC, host.ip()]);
-        has_read |= read.contains("contended");
+        has_read |= read.contains("standing");
         has_read && Instant::now() >= end
     });
     lan.attach(host);
