@@ -55,8 +55,8 @@ pub struct GatewayConnection {
     budgets: Arc<HttpBudgets>,
     /// The sender of the last request, and its permit to keep the connection idle.
     last: Mutex<Option<(Arc<Caller>, Option<Permit>)>>,
-    /// When the last request arrived, or else the connection.
-    last_arrival: Mutex<Instant>,
+    /// When the last request ended or arrived, or else when the connection did.
+    last_exchange: Mutex<Instant>,
     _counted: Option<Permit>,
 }
 
@@ -101,7 +101,7 @@ impl Gateway {
             security: stream.shared_security(),
             budgets: self.0.http().clone(),
             last: Mutex::default(),
-            last_arrival: Mutex::new(Instant::now()),
+            last_exchange: Mutex::new(Instant::now()),
             _counted: self.0.http().connections.take(usize::MAX),
         })
     }
@@ -167,19 +167,24 @@ impl GatewayConnection {
     /// Notes that a request has arrived. Its client has received the previous response.
     fn arrival(&self) -> Arrival<Instant> {
         let now = Instant::now();
-        let last = self.last_arrival.lock();
-        let previous = mem::replace(&mut *last.unwrap_or_else(PoisonError::into_inner), now);
         Arrival {
-            last_heard: Some(previous),
+            last_heard: Some(self.note_exchange(now)),
             http_request: Some(now),
             is_remote: self.is_remote,
         }
+    }
+
+    /// Returns the time of the previous exchange.
+    fn note_exchange(&self, now: Instant) -> Instant {
+        let last = self.last_exchange.lock();
+        mem::replace(&mut *last.unwrap_or_else(PoisonError::into_inner), now)
     }
 
     /// Counts the connection for the client of its last request, which has ended. Returns false if
     /// it must be closed, because that identity has used up its quota.
     #[must_use]
     pub fn keep_idle(&self) -> bool {
+        self.note_exchange(Instant::now());
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         last.as_mut().is_none_or(|(caller, permit)| {
             *permit = permit

@@ -105,8 +105,10 @@ fn the_late_reply_of_a_server_that_could_not_send_grants_no_held_lock() {
             let holder = clerk_of(context, mute.peer()).await?;
             let rival = clerk_of(context, mute).await?;
             context.faults().set_one_way(true);
-            let outage = unplug(context, mute, PEER_TIMEOUT * 3);
+            let outage = unplug(context, mute, PEER_TIMEOUT * 5);
             let calls = async {
+                // The mute server still receives what its peer sends until the failover.
+                pass(PEER_TIMEOUT * 2).await;
                 assert_eq!(holder.lock("x").await, Ok(true));
                 assert_eq!(rival.lock("x").await, Ok(false), "locked twice");
             };

@@ -38,11 +38,14 @@ fn grants_no_held_lock(mute: Host, survivor: Host) {
         for host in [survivor, Host::C] {
             lan.filter(host, &format!("ip saddr {} drop", mute.ip()));
         }
+        // The mute server still receives what its peer sends until the failover.
+        for host in [mute, survivor] {
+            wait_for_log(lan.server(host), "standalone").await;
+        }
         assert_eq!(holder.lock("flag").await, Ok(true));
         let _guard = holder.acquire("contended").await.expect("it is free");
-        wait_for_log(lan.server(mute), "standalone").await;
 
-        send_acquire(&mut http, mute);
+        send_acquire(&mut http, mute, "lease=60s");
         let outage = async {
             let _ = timeout(ASKING, lock_impatiently(&impatient)).await;
             for host in [survivor, Host::C] {
@@ -61,17 +64,18 @@ fn grants_no_held_lock(mute: Host, survivor: Host) {
     assert_eq!((locked, &*status), (Ok(false), "503"));
 }
 
-/// The control: the same requests succeed at a server that can send, without a new connection.
+/// The control: a server that can send refuses once, and then serves the same connections.
 pub(crate) fn survivor() {
     let lan = pair();
     lan.visit(Host::C, async || {
         let mut http = http_connection(Host::B);
+        send_acquire(&mut http, Host::B, "lease=6s");
+        assert_eq!(read_status(&mut http), "200");
+        send_acquire(&mut http, Host::B, "lease=6s&wait=60s");
         lan.detach(Host::A);
-        wait_for_log(lan.server(Host::B), "standalone").await;
-        for expected in ["503", "200"] {
-            send_acquire(&mut http, Host::B);
-            assert_eq!(read_status(&mut http), expected);
-        }
+        assert_eq!(read_status(&mut http), "503");
+        send_acquire(&mut http, Host::B, "lease=6s&wait=60s");
+        assert_eq!(read_status(&mut http), "200");
     });
     lan.attach(Host::A);
     lan.wait_whole();
@@ -107,8 +111,8 @@ fn http_connection(server: Host) -> BufReader<TcpStream> {
     http
 }
 
-fn send_acquire(http: &mut BufReader<TcpStream>, server: Host) {
-    let form = "name=contended&lease=60s&wait=0s";
+fn send_acquire(http: &mut BufReader<TcpStream>, server: Host, options: &str) {
+    let form = format!("name=contended&{options}");
     let request = format!(
         "POST /v1/locks/acquire HTTP/1.1\r\nHost: {}\r\nContent-Length: {}\r\n\
          Content-Type: application/x-www-form-urlencoded\r\n\r\n{form}",

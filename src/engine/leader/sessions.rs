@@ -69,7 +69,7 @@ impl<T> Leader<T> {
 
     /// Notes a sign of life from the client of a session. Refuses if the session has expired, and
     /// the command that closes it is not applied yet.
-    pub(super) fn note_seen(
+    pub(crate) fn note_seen(
         &mut self,
         now: Now,
         machine: &Machine,

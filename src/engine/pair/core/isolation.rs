@@ -254,7 +254,7 @@ impl<T> Core<T> {
         match self.admit(now, request, arrival) {
             Admission::Serve => self.serve(now, pending, arrival, effects),
             Admission::Pass => self.execute(now, pending, effects),
-            Admission::Hold => self.hold(pending, arrival, effects),
+            Admission::Hold => self.hold(now, pending, arrival, effects),
             Admission::HoldRenewal => self.hold_renewal(now, pending, arrival, effects),
         }
     }

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use super::requests::session_of;
 use crate::engine::leader::PendingRequest;
 use crate::engine::pair::core::failure_detector::Contact;
-use crate::engine::pair::core::{Core, Effect};
+use crate::engine::pair::core::{Core, Effect, Role};
 use crate::engine::{Arrival, Now, Via};
 use crate::service::Refusal;
 
@@ -36,10 +37,20 @@ impl<T> Core<T> {
     /// client that repeats it has heard this server.
     pub(super) fn hold(
         &mut self,
-        pending: PendingRequest<T>,
+        now: Now,
+        mut pending: PendingRequest<T>,
         arrival: Arrival<Now>,
         effects: &mut Vec<Effect<T>>,
     ) {
+        // The request has come in time, so its lease must not end during the delay.
+        if let Role::Primary(primary) = &mut self.role
+            && let Some(session) = session_of(&mut pending.request)
+            && let Some(client) = pending.request.client_mut()
+        {
+            let _ = primary
+                .leader
+                .note_seen(now, &primary.machine, *client, session);
+        }
         match self.isolation.as_mut().and_then(|it| it.check.as_mut()) {
             Some(check) => check.held.push((pending, arrival)),
             None => effects.push(Effect::refusal(pending.to, Refusal::NotReady)),

@@ -88,7 +88,11 @@ fn lists_token_above(limit: Token, machine: &Machine, session: SessionId, from: 
 
 /// Whether the request's session holds a lock or waits for one.
 pub(super) fn has_locks(request: &mut Request, machine: &Machine) -> bool {
-    let session = match *request {
+    session_of(request).is_some_and(|it| machine.queue_entries_of(it) > 0)
+}
+
+pub(super) fn session_of(request: &mut Request) -> Option<SessionId> {
+    match *request {
         Request::KeepAlive { session, .. }
         | Request::Poll { session, .. }
         | Request::LongPoll { session, .. }
@@ -99,8 +103,7 @@ pub(super) fn has_locks(request: &mut Request, machine: &Machine) -> bool {
         | Request::AcquireEntry { session, .. } => Some(session),
         Request::ChangeEntry { id, .. } => Some(id.session),
         _ => request.call_id().map(|id| id.session),
-    };
-    session.is_some_and(|it| machine.queue_entries_of(it) > 0)
+    }
 }
 
 /// Whether the request's connection, or the view that it names, shows that its client has heard

@@ -205,6 +205,15 @@ fn m15_a_client_that_only_renews_on_the_servers_own_host_is_no_contact() {
 }
 
 #[test]
+fn m14_a_lease_does_not_end_while_its_request_waits_for_the_check() {
+    let mut world = on_two_hosts();
+    let mut session = TestSession::open(&mut world, A, 1);
+    world.stop(B);
+    world.run(LEASE.saturating_sub(LONG_CHECK));
+    granted(ask_heard(&mut world, A, session.acquire("x")).0);
+}
+
+#[test]
 fn m14_a_renewal_does_not_void_the_probe_of_a_check() {
     let mut world = on_two_hosts();
     let mut session = TestSession::open(&mut world, A, 1);
