@@ -9,8 +9,8 @@ use super::unplugged::{
 };
 use super::world::{PEER_TIMEOUT, World};
 use super::{A, B};
-use crate::engine::Arrival;
 use crate::engine::pair::core::Input;
+use crate::engine::{Arrival, Now};
 use crate::service::{Answer, Refusal, Request, Revision};
 use crate::types::{ServerId, View};
 
@@ -255,4 +255,35 @@ fn m14_a_failover_waits_for_a_peer_whose_host_is_back_at_the_last_moment() {
         world.now
     });
     assert_eq!(late.saturating_sub(early), LONG_CHECK);
+}
+
+#[test]
+fn m14_a_check_that_has_met_the_winner_does_not_end_the_refusals() {
+    let mut world = on_two_hosts();
+    let [mut holder, mut rival] = [1, 2].map(|id| world.open_session(A, id));
+    world.cut();
+    assert_eq!(ask_heard(&mut world, A, holder.lock("x")).0, YES);
+    let held = world.ask_with(B, rival.lock("x"), from_afar(&world));
+    world.run(PEER_TIMEOUT + SHORT_CHECK / 2);
+    // One probe of the winner gets through, and the link fails again.
+    let (now, winner) = (Now(world.now), world.core(A).peer_info());
+    world
+        .core_mut(B)
+        .compare_service(now, &winner, &mut Vec::new());
+    world.run(PEER_TIMEOUT * 2);
+    assert_eq!(world.reply_to(held), Some(NOT_READY));
+    assert_eq!(world.answer(B, rival.lock("x")), NOT_READY);
+}
+
+#[test]
+fn m14_the_check_of_a_renewal_begins_again_after_a_pause() {
+    let mut world = on_two_hosts();
+    let holder = TestSession::open(&mut world, A, 1);
+    world.cut();
+    let renewal = world.ask(B, holder.keep_alive());
+    world.stop(B);
+    world.run(PEER_TIMEOUT);
+    world.wake(B);
+    world.input(B, Input::Wake);
+    assert_eq!(wait_for_reply(&mut world, renewal).1, SHORT_CHECK);
 }
