@@ -104,6 +104,8 @@ fn the_late_reply_of_a_server_that_could_not_send_grants_no_held_lock() {
         on_engine(Engine::Pair, 0, async move |context, _| {
             let holder = clerk_of(context, mute.peer()).await?;
             let rival = clerk_of(context, mute).await?;
+            // A new clerk's own requests would stall its connection before the call.
+            pass(PEER_TIMEOUT).await;
             context.faults().set_one_way(true);
             let outage = unplug(context, mute, PEER_TIMEOUT * 5);
             let calls = async {
