@@ -66,7 +66,7 @@ memory *FILTER:
 hostile *FILTER:
     LONG_TESTS=1 cargo test --locked --release --features jemalloc --test system -- --include-ignored --nocapture --test-threads=1 {{ if FILTER == "" { "hostile::overload" } else { FILTER } }}
 
-# Run the servers on separate hosts, in network namespaces (needs root, ip, nft, ss, curl and python3)
+# Run the servers in separate network namespaces (needs root, ip, nft, ss, curl and python3)
 hosts *FILTER:
     cargo test --locked --test hosts -- {{ FILTER }}
 

@@ -5,7 +5,7 @@
 //!
 //! - The client repeats a request that the server has told it to repeat.
 //! - A request arrives long after another one. TCP sends no new data once the earlier data has
-//!   gone unacknowledged for a retransmission timeout (RFC 5681, section 3.1).
+//!   gone unacknowledged for a retransmission timeout.
 //!
 //! A mere further call is no sign. The client may have given up the earlier one, or may have its
 //! answer from the other server.

@@ -40,7 +40,8 @@ impl OneWay {
     /// Waits until the host's segments get through.
     fn poll_sent(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.retransmission.is_none() && self.faults.is_mute(self.server) {
-            let (faults, server) = (self.faults.clone(), self.server);
+            let faults = self.faults.clone();
+            let server = self.server;
             self.retransmission = Some(async move { faults.deliver(server).await }.boxed_local());
         }
         if let Some(retransmission) = &mut self.retransmission {

@@ -266,7 +266,8 @@ fn m14_a_check_that_has_met_the_winner_does_not_end_the_refusals() {
     let held = world.ask_with(B, rival.lock("x"), from_afar(&world));
     world.run(PEER_TIMEOUT + SHORT_CHECK / 2);
     // One probe of the winner gets through, and the link fails again.
-    let (now, winner) = (Now(world.now), world.core(A).peer_info());
+    let now = Now(world.now);
+    let winner = world.core(A).peer_info();
     world
         .core_mut(B)
         .compare_service(now, &winner, &mut Vec::new());
