@@ -375,16 +375,26 @@ async fn usage_has_reached_the_limit_when_refusals_begin() {
     for group in [pair, Group::cluster()] {
         let mut group = group.with(&limits);
         group.start_all().await;
-        let mut clerks = vec![group.clerk().await];
+        // A busy disk must neither end the lease, nor fail a call that then looks like a refusal.
+        let connect = || {
+            let builder = Clerk::builder(group.servers());
+            builder.timeout(TIMEOUT).lease(TIMEOUT).connect()
+        };
+        let mut clerks = vec![connect().await.expect("a server replies")];
         let mut guards = Vec::new();
         while let Ok(guard) = clerks[0].acquire(guards.len().to_string()).await {
             guards.push(guard);
         }
         assert_eq!(guards.len(), 5);
-        while let Ok(clerk) = Clerk::connect(group.servers()).await {
-            clerks.push(clerk);
-        }
         let is_full = async || {
+            // A repeated opening leaves an unused session, whose end makes room for another clerk.
+            let refusal = loop {
+                match connect().await {
+                    Ok(clerk) => clerks.push(clerk),
+                    Err(error) => break error.to_string(),
+                }
+            };
+            assert!(refusal.contains("too many clients"), "{refusal}");
             let series = scrape(&group, 0).await;
             ["connections", "calls", "sessions", "locks"].map(|resource| {
                 let of = |metric| series[&format!(r#"{metric}{{resource="{resource}"}}"#)];
