@@ -55,6 +55,7 @@ check_exhaustively() {
     cargo test --locked --test system -- --ignored --skip hostile::overload "${LOADS[@]/#/--skip=}"
     cargo test --locked --test system -- --ignored --test-threads=1 "${LOADS[@]}"
     LONG_TESTS=1 cargo test --locked --test system -- locks::owned::queue
+    cargo test --locked --bin lockservice-loads
     PROPTEST_CASES=512 cargo test --locked --lib -- properties checker::
     SIM_SEEDS=1..12 cargo test --locked --test simulation -- --include-ignored of_a_pair
     SIM_SEEDS=1..3 cargo test --locked --test simulation -- --include-ignored with_pauses
@@ -293,7 +294,8 @@ check_doc() {
 public_api() {
     local root=target/public-api
     [[ -x $root/bin/cargo-public-api ]] ||
-        cargo install --quiet --locked --debug --version 0.52.0 --root "$root" cargo-public-api >&2
+        CARGO_PROFILE_DEV_DEBUG=false cargo install --quiet --locked --debug --version 0.52.0 \
+            --root "$root" cargo-public-api >&2
     # rustdoc's JSON omits what is re-exported from a hidden module, but not from a private one.
     rm -rf "$root/source" && mkdir "$root/source"
     cp -r Cargo.* benches examples fuzz programs src tests "$root/source"
