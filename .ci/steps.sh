@@ -292,10 +292,11 @@ check_doc() {
 # Prints the public API of the library, an item a line. Builds `cargo-public-api` if needed, which
 # takes one or two minutes.
 public_api() {
-    local root=target/public-api
+    local version=0.52.0
+    local root=target/public-api-$version
     [[ -x $root/bin/cargo-public-api ]] ||
-        CARGO_PROFILE_DEV_DEBUG=false cargo install --quiet --locked --debug --version 0.52.0 \
-            --root "$root" cargo-public-api >&2
+        CARGO_PROFILE_DEV_DEBUG=false cargo install --quiet --locked --debug \
+            --version "$version" --root "$root" cargo-public-api >&2
     # rustdoc's JSON omits what is re-exported from a hidden module, but not from a private one.
     rm -rf "$root/source" && mkdir "$root/source"
     cp -r Cargo.* benches examples fuzz programs src tests "$root/source"
