@@ -55,6 +55,7 @@ pub struct GatewayConnection {
     budgets: Arc<HttpBudgets>,
     /// The sender of the last request, and its permit to keep the connection idle.
     last: Mutex<Option<(Arc<Caller>, Option<Permit>)>>,
+    accepted: Instant,
     /// When the last request ended or arrived, or else when the connection did.
     last_exchange: Mutex<Instant>,
     _counted: Option<Permit>,
@@ -93,6 +94,7 @@ impl Gateway {
     #[must_use]
     pub fn connect(&self, stream: &Stream, who: String) -> Option<GatewayConnection> {
         let (runtime, shared) = self.0.running()?;
+        let accepted = Instant::now();
         Some(GatewayConnection {
             runtime: runtime.clone(),
             shared,
@@ -101,7 +103,8 @@ impl Gateway {
             security: stream.shared_security(),
             budgets: self.0.http().clone(),
             last: Mutex::default(),
-            last_exchange: Mutex::new(Instant::now()),
+            accepted,
+            last_exchange: Mutex::new(accepted),
             _counted: self.0.http().connections.take(usize::MAX),
         })
     }
@@ -164,7 +167,14 @@ impl GatewayConnection {
         })
     }
 
-    /// Notes that a request has arrived. Its client has received the previous response.
+    /// Notes that the next request did not wait for the previous response. So its client may have
+    /// heard nothing since the handshake.
+    pub fn note_pipelined(&self) {
+        self.note_exchange(self.accepted);
+    }
+
+    /// Notes that a request has arrived. Unless it is pipelined, its client has received the
+    /// previous response.
     fn arrival(&self) -> Arrival<Instant> {
         let now = Instant::now();
         Arrival {

@@ -7,6 +7,7 @@
 //! request, and while it waits.
 
 pub(super) mod answer;
+mod pipelining;
 mod slots;
 
 use std::convert::Infallible;
@@ -29,6 +30,8 @@ use tokio::runtime;
 use tokio::time::{sleep, timeout};
 
 use self::answer::{Answer, closing};
+pub(super) use self::pipelining::Pipelined;
+use self::pipelining::Turns;
 use self::slots::{Slot, Slots};
 use super::tls::OpenError;
 use crate::exit::Exit;
@@ -183,8 +186,12 @@ async fn answer_all<S: Site>(stream: Stream, who: String, site: &S, slot: &Slot)
         return;
     };
     let certificate = &ClientCertificate::of(&stream);
+    let turns = &Turns::default();
     let answer = |request: Request<Incoming>| async move {
-        let (head, body) = request.into_parts();
+        let (mut head, body) = request.into_parts();
+        if turns.is_pipelined() {
+            head.extensions.insert(Pipelined);
+        }
         let request = Request::from_parts(head, read(body).await);
         let answer = harden(tokio::select! {
             biased;
@@ -203,7 +210,7 @@ async fn answer_all<S: Site>(stream: Stream, who: String, site: &S, slot: &Slot)
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())
         .header_read_timeout(HEADER_TIMEOUT);
-    let serving = http.serve_connection(TokioIo::new(stream), service_fn(answer));
+    let serving = http.serve_connection(TokioIo::new(turns.watch(stream)), service_fn(answer));
     let mut serving = std::pin::pin!(serving);
     match timeout(CONNECTION_TIMEOUT, &mut serving).await {
         Ok(Ok(())) => {}

@@ -45,7 +45,7 @@ fn grants_no_held_lock(mute: Host, survivor: Host) {
         assert_eq!(holder.lock("flag").await, Ok(true));
         let _guard = holder.acquire("contended").await.expect("it is free");
 
-        send_acquire(&mut http, mute, "lease=60s");
+        send_acquire(&mut http, mute, "name=contended&lease=60s");
         let outage = async {
             let _ = timeout(ASKING, lock_impatiently(&impatient)).await;
             for host in [survivor, Host::C] {
@@ -64,17 +64,41 @@ fn grants_no_held_lock(mute: Host, survivor: Host) {
     assert_eq!((locked, &*status), (Ok(false), "503"));
 }
 
+/// Requests that are pipelined behind a wait reach even an unplugged server, from its buffers.
+pub(crate) fn pipelined() {
+    let lan = pair();
+    lan.visit(Host::C, async || {
+        let holder = clerk_of(Host::A).await;
+        let _busy = holder.acquire("busy").await.expect("it is free");
+        let mut http = http_connection(Host::B);
+        let wait = format!("name=busy&lease=60s&wait={}ms", ASKING.as_millis());
+        send_acquire(&mut http, Host::B, &wait);
+        // hyper reads ahead once. So after a pause, the last request stays in the kernel.
+        for _ in 0..2 {
+            sleep(PATIENCE).await;
+            send_acquire(&mut http, Host::B, "name=contended&lease=60s");
+        }
+        lan.detach(Host::B);
+        let _guard = holder.acquire("contended").await.expect("it is free");
+        sleep(ASKING.saturating_add(PEER_TIMEOUT)).await;
+        lan.attach(Host::B);
+        let statuses =
+            tokio::task::spawn_blocking(move || [(); 3].map(|()| read_status(&mut http)));
+        assert_eq!(statuses.await.expect("responses"), ["503"; 3]);
+    });
+}
+
 /// The control: a server that can send refuses once, and then serves the same connections.
 pub(crate) fn survivor() {
     let lan = pair();
     lan.visit(Host::C, async || {
         let mut http = http_connection(Host::B);
-        send_acquire(&mut http, Host::B, "lease=6s");
+        send_acquire(&mut http, Host::B, "name=contended&lease=6s");
         assert_eq!(read_status(&mut http), "200");
-        send_acquire(&mut http, Host::B, "lease=6s&wait=60s");
+        send_acquire(&mut http, Host::B, "name=contended&lease=6s&wait=60s");
         lan.detach(Host::A);
         assert_eq!(read_status(&mut http), "503");
-        send_acquire(&mut http, Host::B, "lease=6s&wait=60s");
+        send_acquire(&mut http, Host::B, "name=contended&lease=6s&wait=60s");
         assert_eq!(read_status(&mut http), "200");
     });
     lan.attach(Host::A);
@@ -104,6 +128,7 @@ async fn lock_impatiently(clerk: &Clerk) {
 fn http_connection(server: Host) -> BufReader<TcpStream> {
     let mut stream = TcpStream::connect((server.ip(), 5190)).expect("it listens");
     stream.set_read_timeout(Some(LONG)).expect("a socket");
+    stream.set_nodelay(true).expect("a socket");
     let request = format!("GET /v1/locks HTTP/1.1\r\nHost: {}\r\n\r\n", server.ip());
     stream.write_all(request.as_bytes()).expect("it is open");
     let mut http = BufReader::new(stream);
@@ -111,8 +136,7 @@ fn http_connection(server: Host) -> BufReader<TcpStream> {
     http
 }
 
-fn send_acquire(http: &mut BufReader<TcpStream>, server: Host, options: &str) {
-    let form = format!("name=contended&{options}");
+fn send_acquire(http: &mut BufReader<TcpStream>, server: Host, form: &str) {
     let request = format!(
         "POST /v1/locks/acquire HTTP/1.1\r\nHost: {}\r\nContent-Length: {}\r\n\
          Content-Type: application/x-www-form-urlencoded\r\n\r\n{form}",

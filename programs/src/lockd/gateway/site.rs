@@ -130,6 +130,9 @@ impl http::Site for Locks {
     }
 
     async fn answer(&self, connection: &GatewayConnection, request: Request<http::Body>) -> Answer {
+        if request.extensions().get::<http::Pipelined>().is_some() {
+            connection.note_pipelined();
+        }
         let answer = self.find_answer(connection, request).await;
         let has_ended = matches!(answer, Err(Failure::Ended(_)));
         let answer = answer.unwrap_or_else(Failure::answer);
