@@ -2,7 +2,7 @@
 //!
 //! Requests reach it on the connections that are open, and TCP delivers its replies afterwards.
 
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
@@ -83,8 +83,27 @@ pub(crate) fn pipelined() {
         sleep(ASKING.saturating_add(PEER_TIMEOUT)).await;
         lan.attach(Host::B);
         let statuses =
-            tokio::task::spawn_blocking(move || [(); 3].map(|()| read_status(&mut http)));
-        assert_eq!(statuses.await.expect("responses"), ["503"; 3]);
+            tokio::task::spawn_blocking(move || [(); 2].map(|()| read_status(&mut http)));
+        assert_eq!(statuses.await.expect("responses"), ["503"; 2]);
+    });
+}
+
+/// A client whose every acquire is pipelined would be refused for as long as its connection lasts.
+pub(crate) fn pipelined_at_the_survivor() {
+    let lan = pair();
+    lan.visit(Host::C, async || {
+        let read_and_acquire = |http: &mut BufReader<TcpStream>| {
+            let acquire = acquire_request(Host::B, "name=contended&lease=60s");
+            send(http, &(list_request(Host::B) + &acquire));
+            [(); 2].map(|()| read_status(http))
+        };
+        let mut http = http_connection(Host::B);
+        lan.detach(Host::A);
+        wait_for_log(lan.server(Host::B), "standalone").await;
+        assert_eq!(read_and_acquire(&mut http), ["200", "503"]);
+        let rest = io::read_to_string(http).expect("the server closes it");
+        assert!(rest.contains("connection: close"), "{rest}");
+        assert_eq!(read_and_acquire(&mut http_connection(Host::B)), ["200"; 2]);
     });
 }
 
@@ -126,23 +145,33 @@ async fn lock_impatiently(clerk: &Clerk) {
 
 /// Opens a connection, and uses it once, so that the server keeps it.
 fn http_connection(server: Host) -> BufReader<TcpStream> {
-    let mut stream = TcpStream::connect((server.ip(), 5190)).expect("it listens");
+    let stream = TcpStream::connect((server.ip(), 5190)).expect("it listens");
     stream.set_read_timeout(Some(LONG)).expect("a socket");
     stream.set_nodelay(true).expect("a socket");
-    let request = format!("GET /v1/locks HTTP/1.1\r\nHost: {}\r\n\r\n", server.ip());
-    stream.write_all(request.as_bytes()).expect("it is open");
     let mut http = BufReader::new(stream);
+    send(&mut http, &list_request(server));
     assert_eq!(read_status(&mut http), "200");
     http
 }
 
 fn send_acquire(http: &mut BufReader<TcpStream>, server: Host, form: &str) {
-    let request = format!(
+    send(http, &acquire_request(server, form));
+}
+
+fn list_request(server: Host) -> String {
+    format!("GET /v1/locks HTTP/1.1\r\nHost: {}\r\n\r\n", server.ip())
+}
+
+fn acquire_request(server: Host, form: &str) -> String {
+    format!(
         "POST /v1/locks/acquire HTTP/1.1\r\nHost: {}\r\nContent-Length: {}\r\n\
          Content-Type: application/x-www-form-urlencoded\r\n\r\n{form}",
         server.ip(),
         form.len()
-    );
+    )
+}
+
+fn send(http: &mut BufReader<TcpStream>, request: &str) {
     let written = http.get_mut().write_all(request.as_bytes());
     written.expect("it is open");
 }

@@ -110,6 +110,13 @@ impl Failure {
         }
     }
 
+    pub(super) const fn is_not_ready(&self) -> bool {
+        matches!(
+            self,
+            Self::Session(GatewayError::Refused(Refusal::NotReady))
+        )
+    }
+
     pub(super) fn answer(self) -> Answer {
         let (status, error) = self.kind();
         match self {

@@ -130,13 +130,16 @@ impl http::Site for Locks {
     }
 
     async fn answer(&self, connection: &GatewayConnection, request: Request<http::Body>) -> Answer {
-        if request.extensions().get::<http::Pipelined>().is_some() {
+        let is_pipelined = request.extensions().get::<http::Pipelined>().is_some();
+        if is_pipelined {
             connection.note_pipelined();
         }
         let answer = self.find_answer(connection, request).await;
         let has_ended = matches!(answer, Err(Failure::Ended(_)));
+        // [M15] A client that always pipelines shows only by a new connection that it hears us.
+        let must_reconnect = is_pipelined && answer.as_ref().is_err_and(Failure::is_not_ready);
         let answer = answer.unwrap_or_else(Failure::answer);
-        if !has_ended && connection.keep_idle() {
+        if !has_ended && !must_reconnect && connection.keep_idle() {
             answer
         } else {
             closing(answer)
