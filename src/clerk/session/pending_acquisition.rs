@@ -69,9 +69,13 @@ impl PendingAcquisition {
         let servers = &session.shared.servers;
         let after = limit.after;
         let failed = |error: AskError| error.unavailable(after);
-        session.shared.released(name, limit).await.map_err(failed)?;
         let permit = match &mut place {
-            Some(place) => place.turn(limit).await,
+            Some(place) => {
+                session.shared.released(name, limit).await.map_err(failed)?;
+                place.turn(limit).await
+            }
+            // No release was pending when the request began. If it waited for one that another
+            // thread has begun since, later requests would overtake it.
             None => servers.acquire_permit(limit).await,
         };
         let permit = permit.map_err(failed)?;

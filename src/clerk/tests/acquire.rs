@@ -4,8 +4,10 @@ use std::sync::atomic::AtomicUsize;
 
 use super::fake::Kind;
 use super::*;
+use crate::clerk::call::TimeLimit;
+use crate::clerk::session::{GrantTerms, PendingAcquisition};
 use crate::service::Acquired::{Ended, Granted, Held, Queued};
-use crate::service::LockMode;
+use crate::service::{AcquireAttributes, AcquireOptions, LockMode};
 use crate::types::Token;
 
 const SOON: Duration = Duration::from_millis(100);
@@ -68,6 +70,34 @@ async fn the_first_requests_share_one_session_and_are_numbered_in_it() {
     let mut numbers: Vec<_> = acquires(&pair.a).into_iter().map(|(_, seq)| seq).collect();
     numbers.sort_unstable();
     assert!(numbers.into_iter().eq(0..20));
+}
+
+/// Another thread can drop a guard after a request was found ready, and before it is sent.
+#[tokio::test(start_paused = true)]
+async fn a_release_that_races_a_request_lets_no_later_request_overtake_it() {
+    let pair = Pair::up().await;
+    let clerk = pair.clerk().await;
+    let guard = clerk.acquire("x").await.expect("granted");
+    let name = guard.name().clone();
+    let session = clerk.sessions.ready(&name, Instant::now()).expect("ready");
+    drop(guard);
+    let options = AcquireOptions {
+        mode: LockMode::Shared,
+        waits: true,
+    };
+    let attributes = AcquireAttributes::default();
+    let terms = GrantTerms::default();
+    let limit = &mut TimeLimit::new(TIMEOUT);
+    let first =
+        PendingAcquisition::request(session, &name, options, &attributes, terms, None, limit);
+    let mut first = Box::pin(first);
+    assert!((&mut first).now_or_never().is_none());
+    let _second = clerk.acquire("x").await.expect("granted");
+    let _first = first.await.expect("answered");
+    assert_eq!(
+        hows(&pair.a)[1..],
+        [(LockMode::Shared, true), (LockMode::Exclusive, true)]
+    );
 }
 
 #[tokio::test(start_paused = true)]
