@@ -37,7 +37,7 @@ pub(super) use self::current::{SessionHandle, Sessions};
 pub(super) use self::guard_view::GuardView;
 pub(super) use self::hold_limit::HoldLimit;
 pub(super) use self::lease::Sent;
-pub(super) use self::pending_acquisition::{AcquireAnswer, PendingAcquisition};
+pub(super) use self::pending_acquisition::{AcquireAnswer, PendingAcquisition, Turn};
 pub(super) use self::standby::runtime_for as standby_runtime;
 pub(super) use self::waiters::{EntryTerms, Waiter};
 

@@ -145,13 +145,19 @@ impl ServerList {
         *locked(&self.progress) = Some(Instant::now());
     }
 
+    /// Takes a permit if one is free.
+    pub(in crate::clerk) fn try_acquire_permit(self: &Arc<Self>) -> Option<CallPermit> {
+        let is_taken = locked(&self.queue).try_take_permit();
+        is_taken.then(|| CallPermit(self.clone()))
+    }
+
     /// Waits for a permit, first come, first served.
     pub(in crate::clerk) async fn acquire_permit(
         self: &Arc<Self>,
         limit: &mut TimeLimit,
     ) -> Result<CallPermit, AskError> {
-        if locked(&self.queue).try_take_permit() {
-            return Ok(CallPermit(self.clone()));
+        if let Some(permit) = self.try_acquire_permit() {
+            return Ok(permit);
         }
         self.join(None).permit(limit).await
     }

@@ -14,12 +14,12 @@ use super::caller::Caller;
 use super::guard::{LockGuard, TryAcquired};
 use super::span::OutcomeRecorder;
 use crate::clerk::Clerk;
+use crate::clerk::call::TimeLimit;
 use crate::clerk::call::driven::Driven;
-use crate::clerk::call::{Place, TimeLimit};
 use crate::clerk::error::{AcquireError, LossReason, Unavailable};
 use crate::clerk::session::{
     AcquireAnswer, Alternatives, EntryTerms, GrantTerms, HoldLimit, PendingAcquisition,
-    SessionHandle, Waiter,
+    SessionHandle, Turn, Waiter,
 };
 use crate::config::HEDGE_DELAY;
 use crate::service::{AcquireAttributes, AcquireOptions, LockMode};
@@ -210,18 +210,19 @@ impl TimedRequest {
             waits,
         };
         loop {
-            let ready = self.clerk.sessions.ready(name, limit.now);
-            let ready = ready.filter(|_| self.ticket.is_none());
-            let place = ready
-                .is_none()
-                .then(|| shared.servers.join(Some((name, options))));
+            let ready = match self.ticket {
+                None => self.clerk.sessions.ready(name, limit.now),
+                Some(_) => None,
+            };
+            let (session, turn) = ready.unzip();
+            let join = || Turn::InLine(shared.servers.join(Some((name, options))));
+            let turn = turn.unwrap_or_else(join);
             // Even if nobody polls the future, a waiter with a time limit must leave the queue, and
             // a grant must start its hold limit. So those requests need a driven round.
             let is_plain = (!waits || self.limit.is_none()) && self.at_most.is_none();
-            let round = if let Some(session) = ready.filter(|_| is_plain) {
-                self.round(session, name, waits, None, limit).await?
-            } else {
-                self.driven_round(name, waits, place, limit).await?
+            let round = match session {
+                Some(session) if is_plain => self.round(session, name, waits, turn, limit).await?,
+                session => self.driven_round(session, name, waits, turn, limit).await?,
             };
             match round {
                 Round::Granted(grant) => return Ok(Some(grant)),
@@ -235,16 +236,20 @@ impl TimedRequest {
     /// Runs a round that may have to wait before its request, whether or not it is polled.
     async fn driven_round(
         &self,
+        session: Option<Arc<SessionHandle>>,
         name: &LockName,
         waits: bool,
-        place: Option<Place>,
+        turn: Turn,
         mut limit: TimeLimit,
     ) -> Result<Round, AcquireError> {
         let request = self.clone();
         let name = name.clone();
         let round = Driven::call(async move {
-            let session = request.session(&name, &mut limit).await?;
-            request.round(session, &name, waits, place, limit).await
+            let session = match session {
+                Some(session) => session,
+                None => request.session(&name, &mut limit).await?,
+            };
+            request.round(session, &name, waits, turn, limit).await
         });
         match round.await? {
             // The caller may not have polled for longer than a lease, so the grant may be lost.
@@ -280,7 +285,7 @@ impl TimedRequest {
         session: Arc<SessionHandle>,
         name: &LockName,
         waits: bool,
-        place: Option<Place>,
+        turn: Turn,
         mut limit: TimeLimit,
     ) -> Result<Round, AcquireError> {
         let mode = self.mode;
@@ -289,7 +294,7 @@ impl TimedRequest {
         let attributes = &self.attributes;
         let terms = self.grant_terms();
         let asked = PendingAcquisition::request(
-            session, name, options, attributes, terms, place, &mut limit,
+            session, name, options, attributes, terms, turn, &mut limit,
         );
         let pending = match asked.await? {
             Some(AcquireAnswer::Granted(pending, token)) => {

@@ -16,7 +16,7 @@ use super::acquisitions::Acquisitions;
 use super::commit_latency::CommitLatency;
 use super::lease::{LeaseState, Sent};
 use super::waiters::Waiters;
-use super::{Kind, LeasedSession, standby};
+use super::{Kind, LeasedSession, Turn, standby};
 use crate::clerk::call::backoff::jittered;
 use crate::clerk::call::single_flight::{SingleFlight, locked};
 use crate::clerk::call::{AskError, Call, OpenSession, Overload, TimeLimit, admission_pause};
@@ -108,19 +108,24 @@ impl Sessions {
         (!session.shared.is_closed()).then_some(handle)
     }
 
-    /// Returns the current session if a request for the lock `name` would be sent at once.
+    /// Returns the current session if a request for the lock `name` can be sent at once, with all
+    /// that the request needs, so that no other thread can make it wait outside its line.
     pub(in crate::clerk) fn ready(
         &self,
         name: &LockName,
         now: Instant,
-    ) -> Option<Arc<SessionHandle>> {
+    ) -> Option<(Arc<SessionHandle>, Turn)> {
         let handle = self.current.peek().filter(|it| it.is_usable(now))?;
         let shared = &handle.session.shared;
-        let is_ready = handle.session.is_ready()
-            && !shared.has_dropped(name)
+        let is_ready = !shared.has_dropped(name)
             && !shared.servers.has_unsent(name)
             && shared.servers.route().is_some();
-        (is_ready && !shared.is_closed()).then_some(handle)
+        if !is_ready || shared.is_closed() {
+            return None;
+        }
+        let permit = shared.servers.try_acquire_permit()?;
+        let number = handle.session.opened.try_number()?;
+        Some((handle, Turn::Now(permit, number)))
     }
 
     /// The sessions that the current one runs inside, the nearest first; none if there is no

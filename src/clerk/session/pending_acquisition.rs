@@ -13,7 +13,7 @@ use super::acquisitions::{GrantTerms, Known};
 use super::current::SessionHandle;
 use super::{GuardState, GuardView, Kind, LeasedSession};
 use crate::clerk::call::driven::{Driven, expect_runtime};
-use crate::clerk::call::{AskError, Call, Place, TimeLimit, typed};
+use crate::clerk::call::{AskError, Call, CallPermit, NumberedCall, Place, TimeLimit, typed};
 use crate::clerk::error::{AcquireError, LossReason, ReleaseError};
 use crate::clerk::shared::Shared;
 use crate::config::WAITER_LEASE;
@@ -22,6 +22,15 @@ use crate::service::{
     LockMode, Request,
 };
 use crate::types::{LockName, Seq, SessionId, Ticket, Token, View};
+
+/// When a request for a lock is sent.
+#[derive(Debug)]
+pub(in crate::clerk) enum Turn {
+    /// At once. If it waited for anything, later requests could overtake it.
+    Now(CallPermit, NumberedCall),
+    /// After the lock's pending releases, and the earlier requests of its line.
+    InLine(Place),
+}
 
 /// A queue entry, from before it is requested until it is dropped.
 #[derive(Debug)]
@@ -51,7 +60,7 @@ pub(in crate::clerk) enum AcquireAnswer {
 
 impl PendingAcquisition {
     /// Requests a lock. Returns none if the session or the queue entry was lost before an answer
-    /// came. A request with a `place` is sent after the earlier ones of its line.
+    /// came.
     ///
     /// # Cancel safety
     ///
@@ -62,24 +71,22 @@ impl PendingAcquisition {
         options: AcquireOptions,
         attributes: &AcquireAttributes,
         terms: GrantTerms,
-        mut place: Option<Place>,
+        turn: Turn,
         limit: &mut TimeLimit,
     ) -> Result<Option<AcquireAnswer>, AcquireError> {
         let session = handle.session.clone();
         let servers = &session.shared.servers;
         let after = limit.after;
         let failed = |error: AskError| error.unavailable(after);
-        let permit = match &mut place {
-            Some(place) => {
+        let (place, permit, number) = match turn {
+            Turn::Now(permit, number) => (None, permit, number),
+            Turn::InLine(mut place) => {
                 session.shared.released(name, limit).await.map_err(failed)?;
-                place.turn(limit).await
+                let permit = place.turn(limit).await.map_err(failed)?;
+                let number = session.opened.next_number(limit).await.map_err(failed)?;
+                (Some(place), permit, number)
             }
-            // No release was pending when the request began. If it waited for one that another
-            // thread has begun since, later requests would overtake it.
-            None => servers.acquire_permit(limit).await,
         };
-        let permit = permit.map_err(failed)?;
-        let number = session.opened.next_number(limit).await.map_err(failed)?;
         let id = number.id(session.client);
         let pending = Self::new(handle, number.seq, name.clone(), terms);
         let view = pending.view();

@@ -1,5 +1,6 @@
 //! Acquiring owned locks. A failed or cancelled request leaves no queue entry behind.
 
+use std::iter;
 use std::sync::atomic::AtomicUsize;
 
 use super::fake::Kind;
@@ -72,15 +73,16 @@ async fn the_first_requests_share_one_session_and_are_numbered_in_it() {
     assert!(numbers.into_iter().eq(0..20));
 }
 
-/// Another thread can drop a guard after a request was found ready, and before it is sent.
+/// After a request was found ready, another thread can drop a guard, and take all free permits.
 #[tokio::test(start_paused = true)]
-async fn a_release_that_races_a_request_lets_no_later_request_overtake_it() {
+async fn a_thread_that_races_a_request_lets_no_later_request_overtake_it() {
     let pair = Pair::up().await;
     let clerk = pair.clerk().await;
     let guard = clerk.acquire("x").await.expect("granted");
     let name = guard.name().clone();
-    let session = clerk.sessions.ready(&name, Instant::now()).expect("ready");
+    let (session, turn) = clerk.sessions.ready(&name, Instant::now()).expect("ready");
     drop(guard);
+    let permits: Vec<_> = iter::from_fn(|| clerk.shared.servers.try_acquire_permit()).collect();
     let options = AcquireOptions {
         mode: LockMode::Shared,
         waits: true,
@@ -89,9 +91,10 @@ async fn a_release_that_races_a_request_lets_no_later_request_overtake_it() {
     let terms = GrantTerms::default();
     let limit = &mut TimeLimit::new(TIMEOUT);
     let first =
-        PendingAcquisition::request(session, &name, options, &attributes, terms, None, limit);
+        PendingAcquisition::request(session, &name, options, &attributes, terms, turn, limit);
     let mut first = Box::pin(first);
     assert!((&mut first).now_or_never().is_none());
+    drop(permits);
     let _second = clerk.acquire("x").await.expect("granted");
     let _first = first.await.expect("answered");
     assert_eq!(
