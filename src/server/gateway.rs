@@ -31,7 +31,7 @@ use super::connection::{log_refusal, log_rejection};
 use super::http_budgets::HttpBudgets;
 use super::observer::{Observer, SomeLocks, list};
 use super::rpc::ClientHandler;
-use crate::engine::{Arrival, Permit, RequestTrace};
+use crate::engine::{Arrival, Engine, Permit, RequestTrace};
 use crate::rpc::Rejection;
 use crate::service::{
     Answer, History, LockInfo, Mirror, Priority, QueueEntryInfo, Refusal, Request,
@@ -55,7 +55,7 @@ pub struct GatewayConnection {
     budgets: Arc<HttpBudgets>,
     /// The sender of the last request, and its permit to keep the connection idle.
     last: Mutex<Option<(Arc<Caller>, Option<Permit>)>>,
-    accepted: Instant,
+    handshake: Instant,
     /// When the last request ended or arrived, or else when the connection did.
     last_exchange: Mutex<Instant>,
     _counted: Option<Permit>,
@@ -94,7 +94,7 @@ impl Gateway {
     #[must_use]
     pub fn connect(&self, stream: &Stream, who: String) -> Option<GatewayConnection> {
         let (runtime, shared) = self.0.running()?;
-        let accepted = Instant::now();
+        let handshake = Instant::now();
         Some(GatewayConnection {
             runtime: runtime.clone(),
             shared,
@@ -103,8 +103,8 @@ impl Gateway {
             security: stream.shared_security(),
             budgets: self.0.http().clone(),
             last: Mutex::default(),
-            accepted,
-            last_exchange: Mutex::new(accepted),
+            handshake,
+            last_exchange: Mutex::new(handshake),
             _counted: self.0.http().connections.take(usize::MAX),
         })
     }
@@ -167,10 +167,22 @@ impl GatewayConnection {
         })
     }
 
+    /// Whether the server belongs to a pair, which must know that its clients hear it.
+    #[must_use]
+    pub fn is_to_pair(&self) -> bool {
+        matches!(self.shared.engine, Engine::Pair(_))
+    }
+
+    /// Notes, before the first request, that the connection may have waited since `earliest`.
+    pub fn note_handshake(&mut self, earliest: Instant) {
+        self.handshake = earliest;
+        self.note_exchange(earliest);
+    }
+
     /// Notes that the next request did not wait for the previous response. So its client may have
     /// heard nothing since the handshake.
     pub fn note_pipelined(&self) {
-        self.note_exchange(self.accepted);
+        self.note_exchange(self.handshake);
     }
 
     /// Notes that a request has arrived. Unless it is pipelined, its client has received the

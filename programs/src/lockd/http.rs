@@ -7,6 +7,7 @@
 //! request, and while it waits.
 
 pub(super) mod answer;
+mod backlog;
 mod pipelining;
 mod slots;
 
@@ -27,9 +28,10 @@ use hyper::service::service_fn;
 use hyper::{Request, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::runtime;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use self::answer::{Answer, closing};
+use self::backlog::Backlog;
 pub(super) use self::pipelining::Pipelined;
 use self::pipelining::Turns;
 use self::slots::{Slot, Slots};
@@ -77,8 +79,8 @@ pub(super) trait Site: Send + Sync + 'static {
     /// The most connections at a time. More wait, and idle ones make room for them.
     fn max_connections(&self) -> usize;
 
-    /// Admits a connection from `who`. None closes it.
-    fn connect(&self, stream: &Stream, who: String) -> Option<Self::Connection>;
+    /// Admits a connection from `who`, which may be as old as `since`. None closes it.
+    fn connect(&self, stream: &Stream, who: String, since: Instant) -> Option<Self::Connection>;
 
     /// Notes that the stream of a connection has failed.
     fn failed(_: &Self::Connection, _: io::Error) {}
@@ -159,15 +161,17 @@ pub(super) fn start<S: Site>(
 async fn serve<S: Site>(mut listener: Listener, site: Arc<S>) {
     let _ = timeout(START_TIMEOUT, site.started()).await;
     let slots = Slots::new(site.max_connections());
+    let mut backlog = Backlog::default();
     loop {
-        match listener.accept().await {
+        let (accepted, since) = backlog.next(listener.accept()).await;
+        match accepted {
             Ok((stream, who)) => {
                 let slot = slots.take().await;
                 let site = site.clone();
                 tokio::spawn(async move {
                     tokio::select! {
                         biased;
-                        () = answer_all(stream, who, &*site, &slot) => {}
+                        () = answer_all(stream, who, since, &*site, &slot) => {}
                         () = slot.evicted() => {}
                     }
                 });
@@ -181,8 +185,8 @@ async fn serve<S: Site>(mut listener: Listener, site: Arc<S>) {
 }
 
 /// Answers the requests of a connection until it ends.
-async fn answer_all<S: Site>(stream: Stream, who: String, site: &S, slot: &Slot) {
-    let Some(connection) = &site.connect(&stream, who) else {
+async fn answer_all<S: Site>(stream: Stream, who: String, since: Instant, site: &S, slot: &Slot) {
+    let Some(connection) = &site.connect(&stream, who, since) else {
         return;
     };
     let certificate = &ClientCertificate::of(&stream);
@@ -309,7 +313,7 @@ mod tests {
             1
         }
 
-        fn connect(&self, _: &Stream, _: String) -> Option<()> {
+        fn connect(&self, _: &Stream, _: String, _: Instant) -> Option<()> {
             self.has_started.load(Ordering::Relaxed).then_some(())
         }
 

@@ -24,7 +24,7 @@ const AT_ONCE: usize = 10;
 /// The name of a test, and its function.
 type Scenario = (&'static str, fn());
 
-const SCENARIOS: [Scenario; 30] = [
+const SCENARIOS: [Scenario; 31] = [
     (
         "a_server_that_is_the_first_process_of_a_container_exits_on_sigterm",
         containers::first_process,
@@ -132,6 +132,10 @@ const SCENARIOS: [Scenario; 30] = [
     (
         "an_unplugged_server_grants_no_held_lock_to_a_pipelined_request",
         mute::pipelined,
+    ),
+    (
+        "an_unplugged_server_grants_no_held_lock_to_a_connection_from_its_backlog",
+        mute::backlog,
     ),
     (
         "a_survivor_serves_a_pipelined_request_on_a_new_connection",

@@ -88,6 +88,29 @@ pub(crate) fn pipelined() {
     });
 }
 
+/// At the limit of connections, an unplugged server goes on accepting those that have waited.
+pub(crate) fn backlog() {
+    let mut lan = Lan::new();
+    let http = format!("{}:5190", Host::B.ip());
+    lan.start(Host::A, &[]);
+    lan.start(Host::B, &["--http", &http, "--max-connections", "4"]);
+    lan.wait_whole();
+    lan.visit(Host::C, async || {
+        let holder = clerk_of(Host::A).await;
+        // HTTP gets one slot. Each of these keeps it for half a second, so they last for `ASKING`.
+        let idle = 0..2 * ASKING.as_secs();
+        let _idle: Vec<_> = idle.map(|_| unused_connection(Host::B)).collect();
+        let mut http = unused_connection(Host::B);
+        send_acquire(&mut http, Host::B, "name=contended&lease=60s");
+        lan.detach(Host::B);
+        let _guard = holder.acquire("contended").await.expect("it is free");
+        sleep(ASKING.saturating_add(PEER_TIMEOUT)).await;
+        lan.attach(Host::B);
+        let status = tokio::task::spawn_blocking(move || read_status(&mut http));
+        assert_eq!(status.await.expect("a response"), "503");
+    });
+}
+
 /// A client whose every acquire is pipelined would be refused for as long as its connection lasts.
 pub(crate) fn pipelined_at_the_survivor() {
     let lan = pair();
@@ -143,12 +166,16 @@ async fn lock_impatiently(clerk: &Clerk) {
     }
 }
 
-/// Opens a connection, and uses it once, so that the server keeps it.
-fn http_connection(server: Host) -> BufReader<TcpStream> {
+fn unused_connection(server: Host) -> BufReader<TcpStream> {
     let stream = TcpStream::connect((server.ip(), 5190)).expect("it listens");
     stream.set_read_timeout(Some(LONG)).expect("a socket");
     stream.set_nodelay(true).expect("a socket");
-    let mut http = BufReader::new(stream);
+    BufReader::new(stream)
+}
+
+/// Opens a connection, and uses it once, so that the server keeps it.
+fn http_connection(server: Host) -> BufReader<TcpStream> {
+    let mut http = unused_connection(server);
     send(&mut http, &list_request(server));
     assert_eq!(read_status(&mut http), "200");
     http

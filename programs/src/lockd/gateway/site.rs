@@ -6,6 +6,7 @@ use std::time::Duration;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderName, ORIGIN};
 use hyper::{Method, Request, StatusCode};
 use serde::Serialize;
+use tokio::time::Instant;
 
 use super::failure::Failure;
 use super::parameters::{Parameters, invalid};
@@ -115,8 +116,10 @@ impl http::Site for Locks {
         self.max_connections
     }
 
-    fn connect(&self, stream: &Stream, who: String) -> Option<GatewayConnection> {
-        self.gateway.connect(stream, who)
+    fn connect(&self, stream: &Stream, who: String, since: Instant) -> Option<GatewayConnection> {
+        let mut connection = self.gateway.connect(stream, who)?;
+        connection.note_handshake(since);
+        Some(connection)
     }
 
     fn failed(connection: &GatewayConnection, error: io::Error) {
@@ -136,8 +139,9 @@ impl http::Site for Locks {
         }
         let answer = self.find_answer(connection, request).await;
         let has_ended = matches!(answer, Err(Failure::Ended(_)));
+        let is_not_ready = answer.as_ref().is_err_and(Failure::is_not_ready);
         // [M15] A client that always pipelines shows only by a new connection that it hears us.
-        let must_reconnect = is_pipelined && answer.as_ref().is_err_and(Failure::is_not_ready);
+        let must_reconnect = is_pipelined && is_not_ready && connection.is_to_pair();
         let answer = answer.unwrap_or_else(Failure::answer);
         if !has_ended && !must_reconnect && connection.keep_idle() {
             answer

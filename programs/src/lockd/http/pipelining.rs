@@ -10,6 +10,7 @@ use std::task::{Context, Poll};
 
 use lockservice::transport::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::task::coop::has_budget_remaining;
 
 /// Marks a pipelined request, as one of its extensions.
 #[derive(Clone, Copy)]
@@ -54,7 +55,7 @@ impl AsyncRead for WatchedStream<'_> {
         if self.was_drained && read.is_ready() {
             self.turns.server_sent_last.store(false, Ordering::Relaxed);
         }
-        self.was_drained = read.is_pending();
+        self.was_drained = read.is_pending() && has_budget_remaining();
         read
     }
 }
@@ -75,5 +76,26 @@ impl AsyncWrite for WatchedStream<'_> {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn old_bytes_stay_old_when_the_task_has_spent_its_budget() {
+        const BYTES: usize = 1_000;
+        let (mut client, server) = duplex(BYTES);
+        client.write_all(&[0; BYTES]).await.expect("it is open");
+        let turns = Turns::default();
+        let mut server = turns.watch(Stream::new(server));
+        server.write_u8(0).await.expect("it is open");
+        for _ in 0..BYTES {
+            server.read_u8().await.expect("it is open");
+        }
+        assert!(turns.is_pipelined());
     }
 }

@@ -1,6 +1,7 @@
 //! What a client notices when the server is lost that it has used.
 
 use rustix::process::Signal;
+use tokio::io::AsyncReadExt as _;
 
 use super::api::Api;
 use crate::support::group::Group;
@@ -71,4 +72,19 @@ async fn a_request_in_flight_needs_no_retry_when_the_other_server_of_a_pair_hang
         let acquire = api.send(asked, "POST /v1/locks/acquire", "", "name=job&lease=30s");
         assert_eq!(acquire.await.expect("it answers").status, 200);
     }
+}
+
+/// Only a server of a pair needs a new connection, to learn that its client hears it.
+#[tokio::test]
+async fn a_member_without_a_leader_responds_to_every_pipelined_request() {
+    let mut api = Api::start_on_sockets(Group::cluster()).await;
+    api.group.kill(0);
+    api.group.kill(1);
+    let request = "POST /v1/sessions HTTP/1.1\r\nHost: localhost\r\n";
+    let requests = format!("{request}\r\n").repeat(3) + request + "Connection: close\r\n\r\n";
+    let mut stream = api.begin(2, &requests).await;
+    let mut responses = String::new();
+    let read = stream.read_to_string(&mut responses).await;
+    read.expect("it responds");
+    assert_eq!(responses.matches("HTTP/1.1 503").count(), 4, "{responses}");
 }
