@@ -161,11 +161,10 @@ pub(super) fn start<S: Site>(
 async fn serve<S: Site>(mut listener: Listener, site: Arc<S>) {
     let _ = timeout(START_TIMEOUT, site.started()).await;
     let slots = Slots::new(site.max_connections());
-    let mut backlog = Backlog::default();
+    let mut backlog = Backlog::new(listener.local_addr());
     loop {
-        let (accepted, since) = backlog.next(listener.accept()).await;
-        match accepted {
-            Ok((stream, who)) => {
+        match backlog.next(listener.accept()).await {
+            Ok(((stream, who), since)) => {
                 let slot = slots.take().await;
                 let site = site.clone();
                 tokio::spawn(async move {
