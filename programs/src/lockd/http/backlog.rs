@@ -28,7 +28,7 @@ pub(super) struct Backlog {
     address: Addr,
     /// No waiting connection is older than this.
     since: Instant,
-    /// When the backlog was counted, and how many of those connections still wait.
+    /// When the backlog was counted, and how many more accepts take all of those connections.
     counted: Option<(Instant, usize)>,
 }
 
@@ -80,7 +80,7 @@ impl Backlog {
     }
 }
 
-/// How many connections from the network wait at the port of `address`. Only Linux tells.
+/// How many accepts take all connections from the network that wait at `address`. Only Linux tells.
 fn count(address: &Addr) -> Option<usize> {
     let Addr::Tcp(address) = address else {
         return Some(0);
@@ -93,7 +93,9 @@ fn count(address: &Addr) -> Option<usize> {
         rows.map_while(|row| parse_listener(&row.ok()?))
     });
     let counts = listeners.filter_map(|(at, waiting)| (at == port).then_some(waiting));
-    counts.reduce(usize::saturating_add)
+    let counts: Vec<_> = counts.collect();
+    // The sockets of a host name take turns, so new connections at one pass old ones at another.
+    Some(counts.iter().max()? * counts.len())
 }
 
 /// Returns the port and the length of the backlog, if the `row` describes a listener.
@@ -169,5 +171,17 @@ mod tests {
             assert_eq!(age(&mut backlog, accept).await, expected);
             clients.push(connect());
         }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn the_count_covers_the_turns_of_a_second_socket() {
+        use std::net::{TcpListener, TcpStream};
+
+        let first = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let address = first.local_addr().expect("it is bound");
+        let _second = TcpListener::bind(("127.0.0.2", address.port())).expect("it is free");
+        let _clients = [(); 3].map(|()| TcpStream::connect(address).expect("it listens"));
+        assert_eq!(count(&address.into()), Some(6));
     }
 }
