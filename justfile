@@ -5,7 +5,7 @@ export RUST_BACKTRACE := env("RUST_BACKTRACE", "1")
 _default:
     @just --list --unsorted
 
-# Everything that CI runs
+# What every change must pass; or some STEPS, or `--all`
 check *STEPS:
     .ci/run {{ STEPS }}
 

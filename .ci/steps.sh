@@ -164,13 +164,9 @@ check_generated_client() {
     target/pypi/bin/python scripts/check-generated-client "$bin"
 }
 
-# The example is a workspace of its own.
+# With the whole workspace selected, the example shares the library of the step `test`.
 check_axum_example() {
-    local example=(--manifest-path examples/axum/Cargo.toml)
-    local build=("${example[@]}" --locked --target-dir "${CARGO_TARGET_DIR:-target}/axum")
-    cargo fmt --check "${example[@]}"
-    cargo clippy "${build[@]}" --all-targets -- -D warnings
-    cargo test "${build[@]}"
+    cargo test --locked --workspace --bin lockservice-axum-example
 }
 
 # Runs the fencing recipes of the manual on PostgreSQL and on a local S3 server.
@@ -193,6 +189,7 @@ check_python() {
     ruff format --no-cache --check python
     bin=$(programs)
     LOCKD=$bin/lockd python/run-tests -q --numprocesses 4 # the tests mostly wait
+    has_installed_wheel=1
     # The same wheel on the oldest and the newest supported Python.
     for version in 3.9 3.15; do
         root=$PWD/target/conda/python-$version
@@ -229,7 +226,9 @@ check_under_stress() {
     install_nginx || { skip "the stress test needs nginx and its stream module" && return; }
     from_conda npm nodejs
     bin=$(programs)
-    LOCKD=$bin/lockd python/run-tests --version # only builds and installs the package
+    if [[ -z ${has_installed_wheel-} ]]; then
+        LOCKD=$bin/lockd python/run-tests --version # only builds and installs the package
+    fi
     node/run-tests build
     cargo build --locked --quiet --example graceful_shutdown
     "$venv/bin/python" scripts/check-jobs "$bin"
@@ -237,14 +236,18 @@ check_under_stress() {
     cargo test --locked --test stress
 }
 
+# Lints the benches' clients of other systems, which are a workspace of their own.
+check_rivals() {
+    local rivals=(--manifest-path programs/benches/rivals/Cargo.toml)
+    cargo fmt --check "${rivals[@]}"
+    cargo clippy --locked "${rivals[@]}" --target-dir "${CARGO_TARGET_DIR:-target}" -- -D warnings
+}
+
 # Runs every bench at a small scale, without the minutes of a release build. The bench `performance`
 # compares with PostgreSQL and etcd only where they are installed, and says so.
 check_benches() {
-    local rivals=(--manifest-path programs/benches/rivals/Cargo.toml)
     install_tools || true
     from_conda redis-server || from_debian redis-server || true
-    cargo fmt --check "${rivals[@]}"
-    cargo clippy --locked "${rivals[@]}" --target-dir target/tmp/rivals -- -D warnings
     cargo test --locked --benches -- --test
     cargo test --locked --bench performance -- --test fleet --tls --only failover --fault kill
 }
@@ -275,25 +278,28 @@ check_dependencies() {
 }
 
 check_clippy() {
-    local clippy=(cargo clippy --locked --profile test --features "$CHECKED_FEATURES")
+    local clippy=(cargo clippy --locked --workspace --profile test --features "$CHECKED_FEATURES")
     "${clippy[@]}" --all-targets -- -D warnings
     "${clippy[@]}" "${ROOT_TESTS[@]}" --test lint --test stress -- -D warnings
+}
+
+# Documents the library with unstable features of rustdoc. The arguments are Cargo's.
+nightly_rustdoc() {
+    RUSTDOC=$PWD/.ci/nightly-rustdoc cargo rustdoc --locked --package lockservice --lib "$@"
 }
 
 check_doc() {
     local -x RUSTDOCFLAGS="-D warnings"
     # Without `internals`, so that no page links to what users cannot see.
     cargo doc --locked --no-deps --package lockservice --features "$PUBLIC_FEATURES"
-    # As docs.rs does. It has a nightly rustdoc, for which the variable stands in.
-    RUSTC_BOOTSTRAP=1 cargo rustdoc --locked --package lockservice --lib --all-features -- \
-        --cfg docsrs
+    nightly_rustdoc --all-features -- --cfg docsrs # as docs.rs does
 }
 
 # Prints the public API of the library, an item a line. Builds `cargo-public-api` if needed, which
 # takes one or two minutes.
 public_api() {
     local version=0.52.0
-    local root=target/public-api-$version
+    local root=target/public-api-$version target=${CARGO_TARGET_DIR:-target}
     [[ -x $root/bin/cargo-public-api ]] ||
         CARGO_PROFILE_DEV_DEBUG=false cargo install --quiet --locked --debug \
             --version "$version" --root "$root" cargo-public-api >&2
@@ -301,10 +307,11 @@ public_api() {
     rm -rf "$root/source" && mkdir "$root/source"
     cp -r Cargo.* benches examples fuzz programs src tests "$root/source"
     sed -z 's/#\[doc(hidden)]\npub mod/mod/g' src/lib.rs >"$root/source/src/lib.rs"
-    # The variable permits what the tool needs of `rustdoc`, which is not stable yet.
-    RUSTC_BOOTSTRAP=1 "$root/bin/cargo-public-api" public-api --package lockservice \
-        --manifest-path "$root/source/Cargo.toml" --target-dir "${CARGO_TARGET_DIR:-target}" \
-        --features "$PUBLIC_FEATURES" -sss
+    nightly_rustdoc --manifest-path "$root/source/Cargo.toml" --target-dir "$target" \
+        --features "$PUBLIC_FEATURES" -- -Z unstable-options --output-format json --cap-lints allow
+    # Without the variable, the tool warns that it needs a nightly toolchain.
+    RUSTC_BOOTSTRAP=1 "$root/bin/cargo-public-api" public-api -sss \
+        --rustdoc-json "$target/doc/lockservice.json"
 }
 
 # Writes to $1 what the public API has beyond the released one, `tests/public-api.txt`. Fails if a
@@ -331,7 +338,7 @@ check_api() {
 
 step() {
     case "$1" in
-        fmt) cargo fmt --check ;;
+        fmt) cargo fmt --check --all ;;
         clippy) check_clippy ;;
         scripts) check_scripts ;;
         platforms) check_platforms ;;
@@ -357,6 +364,7 @@ step() {
         python-clippy) check_python_clippy ;;
         node) check_node ;;
         stress) check_under_stress ;;
+        rivals) check_rivals ;;
         bench) check_benches ;;
         packages) check_packages ;; # on a copy of this machine, so as root
         image) check_image ;;
