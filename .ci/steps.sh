@@ -42,6 +42,8 @@ check_extras() {
     local test=(cargo test --locked --features "$EXTRAS")
     "${test[@]}" --test system -- traces hostile::overload --include-ignored --skip of_a_processor
     "${test[@]}" --test memory
+    # Users copy the example, so its own manifest must name all the features that it needs.
+    cargo check --locked --package lockservice-axum-example
 }
 
 # What `cargo test` leaves out: long explorations, seed sweeps, and the dearest system tests. The
