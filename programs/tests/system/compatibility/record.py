@@ -71,7 +71,8 @@ def write(name: str, lines: list[str]) -> None:
 
 def commands(command: str) -> Iterator[str]:
     text, words = run(f"{command} --help"), []
-    for option in re.split(r"\n {2,6}(?=-)", text)[1:]:
+    # clap indents a long option by six, unlike the prose after the options.
+    for option in re.split(r"\n(?: {2}(?=-\w)| {6}(?=--))", text)[1:]:
         variable = "".join(f"={name}" for name in re.findall(r"\[env:\s+(\w+)=", option))
         words += [flag + variable for flag in re.findall(r"-[\w-]+", option.split("  ")[0])]
     yield f"{command}: {' '.join(words)}"
