@@ -73,6 +73,15 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
     assert.ok(full.count("open") < 100, "it does not back off");
   },
 
+  async "a call repeats its first 503 at the same server, and then goes to the next"(t) {
+    for (const refusals of [1, 2]) {
+      const renew = (count: number) => (count <= refusals ? refusal(503, "not_ready") : RENEWED);
+      const [first, next] = await Promise.all([mock(t, { renew }), mock(t, {})]);
+      await failover([first.url, next.url]).call(RENEWAL);
+      assert.deepEqual([first.count("renew"), next.count("renew")], [2, refusals - 1]);
+    }
+  },
+
   async "a silent connection is replaced"(t) {
     const server = await mock(t, { try: (count) => (count === 1 ? undefined : GRANTED) });
     await client(server.url).request("a", () => undefined);

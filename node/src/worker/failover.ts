@@ -12,7 +12,7 @@ import type { Signal } from "./aborter";
 import { HedgeBudget } from "./hedge-budget";
 import { hostCache } from "./host";
 import { Semaphore } from "./semaphore";
-import { type Body, LimitError, type Request, type Reuse, Server } from "./server";
+import { type Body, LimitError, NotReadyError, type Request, type Reuse, Server } from "./server";
 
 export interface Call extends Request {
   /** When to give up, as a time of `now()`. */
@@ -150,6 +150,7 @@ class Failover {
   #attempts = 0;
   #failures = 0;
   #hedges = 0;
+  #hasRepeated = false;
   #retryTimer: NodeJS.Timeout | undefined;
   #hedgeTimer: NodeJS.Timeout | undefined;
 
@@ -203,7 +204,14 @@ class Failover {
     this.#causes.set(server, messageOf(error));
     if (error instanceof LockError && !this.#call.retriesDenied) this.#end(error);
     else if (error instanceof LimitError && this.#call.yieldsToLimit?.()) this.#end(error);
+    else if (error instanceof NotReadyError && !this.#hasRepeated) this.#repeatAt(server);
     else this.#retryTimer ??= setTimeout(this.#retry, this.#servers.backoff(++this.#failures));
+  }
+
+  /** The survivor of a pair may refuse requests until a repetition shows that it is heard. */
+  #repeatAt(server: Server): void {
+    this.#hasRepeated = true;
+    this.#retryAt(server);
   }
 
   readonly #retry = (): void => {
@@ -212,9 +220,13 @@ class Failover {
       .map((_, index) => this.#server(this.#failures + index))
       .reduce((best, it) => (this.#openAt(it).length < this.#openAt(best).length ? it : best));
     if (this.#openAt(server).length >= MAX_ATTEMPTS) return;
+    this.#retryAt(server);
+  };
+
+  #retryAt(server: Server): void {
     // The failure may have been that of a new connection.
     void this.#attempt(server, this.#call, this.#call.wait ? "spare" : "any");
-  };
+  }
 
   #hedgeIn(delay: number): void {
     const timeLeft = Math.max(this.#call.deadline - now(), 0);

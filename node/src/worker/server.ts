@@ -61,6 +61,9 @@ export type Reuse = "any" | "spare" | "none";
 /** The server is at a limit or a quota. */
 export class LimitError extends Error {}
 
+/** The server cannot serve at present. */
+export class NotReadyError extends Error {}
+
 /** A server cannot run jobs yet. A retry would only delay the news. */
 export class OutdatedError extends LockError {}
 
@@ -188,6 +191,7 @@ function interpret(url: string, request: Request, { status, content }: Response)
     if (status === 400) throw new LockError("invalid", body.message);
     if (status === 401 || status === 403) throw new LockError("denied", body.message);
     if (status === 429 || body.error === "overloaded") throw new LimitError(body.message);
+    if (body.error === "not_ready") throw new NotReadyError(body.message);
     throw new Error(body.message);
   }
   throw new Error(`status ${status}, not from a lockservice server`);
