@@ -36,6 +36,16 @@ groups:
             A network partition separates them, and both may grant the same lock. When it heals, one
             drops what only it has done.
 
+      - alert: LockdIsolationAddressDown
+        expr: lockd_isolation_address_up == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The isolation address {{ $labels.address }} does not answer {{ $labels.instance }}"
+          description: >-
+            While none answers, the loss of the other server's host stops the service.
+            `lockc status` names the cause.
+
       - alert: LockdNobodyLeads
         expr: |
           count by (job) (lockd_answers or up{job="lockd"})

@@ -10,6 +10,7 @@ tests:
       - { series: 'lockd_in_sync{job="lockd", instance="a"}', values: "1x30" }
       - { series: 'lockd_role{job="lockd", instance="a", role="primary"}', values: "1x30" }
       - { series: 'lockd_role{job="lockd", instance="b", role="backup"}', values: "1x30" }
+      - { series: 'lockd_isolation_address_up{job="lockd", instance="a", address="r:9"}', values: "1 0 0 1x27" }
       - { series: 'lockd_view{job="lockd", instance="a"}', values: "1 2 3 3x28" }
       - { series: 'lockd_usage{job="lockd", instance="a", resource="locks"}', values: "7x30" }
       - { series: 'lockd_usage{job="lockd", instance="a", resource="connections"}', values: "7x30" }
@@ -36,6 +37,7 @@ tests:
       - { series: 'lockd_role{job="lockd", instance="b", role="primary"}', values: "1x30" }
       - { series: 'lockd_role{job="other", instance="d", role="starting"}', values: "1x30" }
       - { series: 'lockd_answers{job="other", instance="d"}', values: "1x30" }
+      - { series: 'lockd_isolation_address_up{job="lockd", instance="a", address="r:9"}', values: "0x30" }
       - { series: 'lockd_view{job="lockd", instance="a"}', values: "1+1x30" }
       - { series: 'lockd_locks{job="lockd", instance="a", kind="owned"}', values: "5x30" }
       - { series: 'lockd_usage{job="lockd", instance="a", resource="locks"}', values: "10x30" }
@@ -69,6 +71,7 @@ tests:
           - { labels: '{alertname="LockdTwoPrimaries"}', value: 1 }
           - { labels: '{alertname="LockdNobodyLeads"}', value: 1 }
           - { labels: '{alertname="LockdFailsOver"}', value: 1 }
+          - { labels: '{alertname="LockdIsolationAddressDown"}', value: 1 }
           - { labels: '{alertname="LockdCertificateExpires"}', value: 1 }
           - { labels: '{alertname="LockdCertificateExpiresSoon"}', value: 1 }
           - { labels: '{alertname="LockdNearLimit"}', value: 1 }

@@ -75,9 +75,9 @@ pub use self::session::GuardState;
 pub use crate::rpc::{DialError, Rejection};
 #[doc(inline)]
 pub use crate::service::{
-    AccessStatus, Denial, DifferentLimits, LimitUsage, MemberStatus, MemberTiming, Obstacle,
-    Outdated, PeerStatus, PeerTiming, Quota, Refusal, Resource, Right, RoleName, ServerStatus,
-    StateLimits, Versions,
+    AccessStatus, Denial, DifferentLimits, IsolationAddressStatus, LimitUsage, MemberStatus,
+    MemberTiming, Obstacle, Outdated, PeerStatus, PeerTiming, Quota, Refusal, Resource, Right,
+    RoleName, ServerStatus, StateLimits, Versions,
 };
 
 use self::session::Sessions;

@@ -42,6 +42,7 @@ pub(crate) use self::dialer::{Dialer, Hosts};
 pub use self::leader::{QuotaTable, Usage};
 pub use self::now::Now;
 use self::overload::OverloadControl;
+pub(crate) use self::pair::IsolationAddresses;
 use self::pair::PairHandle;
 #[cfg(all(feature = "quorum", feature = "testkit"))]
 pub use self::quorum::simulated;
@@ -82,6 +83,7 @@ pub(crate) struct PairConfig {
     pub(crate) run: RunId,
     /// The peer's address, if it is not the one in `servers`.
     pub(crate) peer_addr: Option<Addr>,
+    pub(crate) isolation_addresses: Arc<IsolationAddresses>,
     /// Serve without a peer if none answers.
     pub(crate) alone: bool,
     pub(crate) timing: Timing,
@@ -217,7 +219,7 @@ impl Engine {
     /// Returns the engine's part of the status. A stopping server reports that it is starting.
     pub(crate) async fn status(&self) -> ServerStatus {
         match self {
-            Self::Pair(pair) => pair.requests().status().await,
+            Self::Pair(pair) => pair.status().await,
             #[cfg(feature = "quorum")]
             Self::Quorum(quorum) => quorum.status().boxed().await,
         }

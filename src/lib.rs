@@ -45,7 +45,9 @@
 //!   to another, also when no server answers. Of a [broken](Clerk::break_lock) lock it learns only
 //!   afterwards.
 //! - A server that hung and wakes never answers from its old state.
-//! - A server that drops off the network and returns undoes nothing that the other one has done.
+//! - With an isolation address (`--isolation-address`), a server of a whole pair that drops off the
+//!   network acknowledges nothing, and undoes nothing that the other one has done. Without that
+//!   address, such an outage can be a partition.
 //! - A lost server that is started again rejoins by itself while clients continue.
 //!
 //! # What a pair does not promise

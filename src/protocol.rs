@@ -50,10 +50,15 @@
 //! |---|---|---|
 //! | a value | yes, once | nothing |
 //! | tarpc's `RpcError`, or no reply in time | unknown | retry at the next server |
-//! | [`Refusal::Interrupted`], [`Refusal::Internal`] | unknown | retry at the next server |
-//! | [`Refusal::NotReady`] | not by this attempt | pause, and retry at the next server |
+//! | [`Refusal::Internal`] | unknown | retry at the next server |
+//! | [`Refusal::Interrupted`] | unknown | repeat once at the same server, then at the next |
+//! | [`Refusal::NotReady`] | not by this attempt | the same, with a pause before the next server |
 //! | [`Refusal::UnknownSession`] | not by this attempt | open a new session |
 //! | any other [`Refusal`] | not by this attempt | see the variant |
+//!
+//! The survivor of a pair may refuse requests until a repetition shows that its replies arrive, and
+//! the next server is then the lost one. If no server confirms a renewal within the lease, stop the
+//! work that needs the lock.
 //!
 //! Recorded results end with their session. So repeat a call in a new session only if none of its
 //! attempts had an unknown outcome.

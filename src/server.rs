@@ -14,6 +14,7 @@ mod drain;
 mod gateway;
 mod greeting;
 mod http_budgets;
+mod isolation;
 #[cfg(feature = "quorum")]
 mod member;
 mod observer;
@@ -94,6 +95,8 @@ pub struct ServerConfig {
     /// The address of the peer, if it is not the one in `servers`: that of a tunnel, or of a proxy
     /// between the two.
     pub peer_addr: Option<Addr>,
+    /// See [`ServerBuilder::isolation_address`].
+    pub isolation_addresses: Vec<Addr>,
     /// Whether to serve without a peer if none answers. Use it only if the peer is gone for good:
     /// if it runs and cannot be reached, both serve.
     pub alone: bool,
@@ -118,6 +121,7 @@ impl ServerConfig {
             me,
             listen: None,
             peer_addr: None,
+            isolation_addresses: Vec::new(),
             alone: false,
             timing: Timing::default(),
             limits: Limits::default(),
@@ -133,10 +137,11 @@ impl ServerConfig {
             me: self.me,
             run,
             peer_addr: self.peer_addr.clone(),
+            isolation_addresses: Arc::new(self.isolation_dialer()),
             alone: self.alone,
             timing: self.timing,
             limits: self.limits,
-            network: self.network.clone(),
+            network: self.trusted_network(),
             wall_clock: self.wall_clock,
             warnings: warnings.clone(),
             metrics: metrics.clone(),
@@ -162,10 +167,11 @@ impl ServerConfig {
     ///
     /// # Errors
     ///
-    /// [`BindError`] if the list of servers is not that of a pair.
+    /// [`BindError`] if the list of servers is not that of a pair, or an isolation address is
+    /// plainly not that of a third machine.
     pub fn check(&self) -> Result<(), BindError> {
         if self.servers.ids().eq(ServerId::BOTH) {
-            return Ok(());
+            return self.check_isolation_addresses(|_| Vec::new());
         }
         let servers = self.servers.clone();
         Err(BindError::NotAPair { servers })
@@ -208,6 +214,14 @@ pub enum BindError {
         /// Its length.
         count: usize,
     },
+    /// An isolation address belongs to the host of one of the two servers.
+    #[error("the isolation address {addr} must be that of a third machine, but {reason}")]
+    IsolationAddress {
+        /// The address.
+        addr: Addr,
+        /// Whose host it is.
+        reason: String,
+    },
 }
 
 /// The server could not continue.
@@ -235,6 +249,8 @@ pub enum ServeError {
 pub struct Server {
     /// Its index in the list, if it belongs to a pair.
     me: Option<ServerId>,
+    /// See [`ServerConfig::infers_isolation`].
+    infers_isolation: bool,
     engine: EngineConfig,
     timing: Timing,
     limits: Limits,
@@ -269,17 +285,14 @@ impl Server {
     pub async fn bind(config: ServerConfig) -> Result<Self, BindError> {
         config.check()?;
         let limits = config.limits.within_memory();
-        let config = ServerConfig {
-            limits,
-            network: config.trusted_network(),
-            ..config
-        };
-        let listener = listen(&*config.network, config.listen_addr()).await?;
+        let config = ServerConfig { limits, ..config };
         let warnings = Arc::default();
         let observer = Observer::default();
         let engine = config.engine(RunId::random(), &warnings, observer.metrics());
+        let listener = listen(&*engine.network, config.listen_addr()).await?;
         Ok(Self {
             me: Some(config.me),
+            infers_isolation: config.infers_isolation(),
             engine: EngineConfig::Pair(engine.into()),
             timing: config.timing,
             limits,
@@ -309,7 +322,10 @@ impl Server {
     #[doc(hidden)]
     #[must_use]
     pub fn gateway(&self) -> Gateway {
-        Gateway(self.observer.clone())
+        Gateway {
+            observer: self.observer.clone(),
+            infers_isolation: self.infers_isolation,
+        }
     }
 
     /// Serves until `stop` completes. Then hands over to the peer, answers the requests in flight,
@@ -338,6 +354,7 @@ impl Server {
         let handing_over = watch::Sender::new(false);
         let shared = Arc::new(Shared {
             me: self.me,
+            infers_isolation: self.infers_isolation,
             engine: engine.clone(),
             timing: self.timing,
             admission: AdmissionControl::new(self.limits.calls),
@@ -414,6 +431,8 @@ async fn listen(network: &dyn Network, addr: &Addr) -> Result<Listener, BindErro
 struct Shared {
     /// The server's index in the list, if it belongs to a pair.
     me: Option<ServerId>,
+    /// See [`ServerConfig::infers_isolation`].
+    infers_isolation: bool,
     engine: Engine,
     timing: Timing,
     limits: Limits,

@@ -60,7 +60,7 @@ pub use self::quota::Quota;
 pub use self::refusal::{Refusal, Resource};
 pub use self::request::{Answer, EntryChange, Request};
 pub use self::session::{Opened, SessionTerms};
-pub use self::status::{MemberStatus, PeerStatus, ServerStatus};
+pub use self::status::{IsolationAddressStatus, MemberStatus, PeerStatus, ServerStatus};
 #[cfg(feature = "server")]
 pub(crate) use self::table::Priority;
 pub(crate) use self::table::{Class, Fits};

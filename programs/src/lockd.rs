@@ -10,6 +10,7 @@ mod demo;
 mod descriptors;
 mod gateway;
 mod http;
+mod isolation;
 mod logs;
 mod loopback;
 mod memory;
@@ -231,6 +232,7 @@ const fn exit_code(error: &BindError) -> Exit {
     match error {
         BindError::NotAPair { .. }
         | BindError::Unreachable { .. }
+        | BindError::IsolationAddress { .. }
         | BindError::Bootstrap { .. } => Exit::Usage,
         _ => Exit::Unavailable,
     }
@@ -243,6 +245,7 @@ fn hint(error: &BindError) -> &'static str {
         BindError::NotAPair { .. } => return "; set the same two in --servers on both",
         BindError::Unreachable { .. } => return "; name one with --advertise",
         BindError::Bootstrap { .. } => return "; set the same --servers on each member",
+        BindError::IsolationAddress { .. } => return "; name a router, for example",
         _ => return "",
     };
     match source.kind() {
@@ -265,6 +268,7 @@ async fn bind(servers: Vec<ServerOptions>) -> Result<Vec<Server>, BindError> {
         let memory = server.limits().memory.map(bytesize::ByteSize::b);
         let (server, name) = match server {
             ServerOptions::Pair(config) => {
+                isolation::check_names(&config).await?;
                 let name = format!("server {} of the pair {}", config.me, config.servers);
                 (Server::bind(config).await?, name)
             }

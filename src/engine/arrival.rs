@@ -11,6 +11,8 @@ pub(crate) struct Arrival<I> {
     pub(crate) http_request: Option<I>,
     /// The client is on another host, so the request has crossed this server's network.
     pub(crate) is_remote: bool,
+    /// The request is about a ticket. Its client's id says so, until the server overwrites that.
+    pub(crate) is_for_ticket: bool,
 }
 
 impl<I> Arrival<I> {
@@ -18,6 +20,7 @@ impl<I> Arrival<I> {
         last_heard: None,
         http_request: None,
         is_remote: false,
+        is_for_ticket: false,
     };
 
     /// Converts the times to another clock.
@@ -26,6 +29,7 @@ impl<I> Arrival<I> {
             last_heard: self.last_heard.map(&convert),
             http_request: self.http_request.map(&convert),
             is_remote: self.is_remote,
+            is_for_ticket: self.is_for_ticket,
         }
     }
 }

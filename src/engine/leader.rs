@@ -351,7 +351,7 @@ impl<T> Leader<T> {
         self.waits.extend_all(pause);
     }
 
-    /// Counts every lease as renewed, because another server has confirmed renewals until now.
+    /// Counts every lease as renewed, because no renewal could be confirmed here until now.
     pub(crate) fn renew_all(&mut self, now: Now) {
         self.leases.renew_all(now);
     }

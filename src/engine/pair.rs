@@ -1,7 +1,7 @@
 //! The pair engine: a primary and a backup keep the same [lock machine](crate::machine) in memory.
 //!
 //! The pair tolerates a server that crashes, is paused or is unplugged. `docs/protocol.md` has the
-//! terms, the rules M1 to M15 with the trace that each prevents, and the safety argument. In short:
+//! terms, the rules M1 to M16 with the trace that each prevents, and the safety argument. In short:
 //!
 //! - The primary applies each command and *forwards* it to the backup. The client gets the answer
 //!   when the backup has acknowledged the command. A backup *relays* its clients' requests to the
@@ -13,8 +13,9 @@
 //!   Each makes a new view, and frames from older views are refused.
 //! - A server that was paused does not continue from its state until its peer has confirmed it.
 //! - A restarted server rejoins by state transfer, while clients continue.
-//! - If both servers have continued alone, the one that has served more keeps its state. A server
-//!   that no client reaches acknowledges nothing.
+//! - A server with an isolation address does not fail over while it is cut off itself. Without one,
+//!   it does, but acknowledges nothing until a client shows that it hears the server.
+//! - If both servers have continued alone, what each has served decides whose state is kept.
 //! - A network partition with clients on both sides is **not tolerated**. The two sides grant
 //!   different fencing tokens. When the partition heals, one server steps down, and sessions
 //!   reconcile their locks with the state that was kept.
@@ -28,6 +29,7 @@ mod core;
 mod driver;
 mod forwarder;
 mod inbox;
+mod isolation_addresses;
 mod peer;
 mod peer_service;
 mod probe;
@@ -39,6 +41,7 @@ mod versions;
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use futures::future::join;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -46,11 +49,13 @@ use uuid::Uuid;
 use self::core::{InStream, Settings};
 use self::driver::Driver;
 use self::inbox::PeerInbox;
+pub(crate) use self::isolation_addresses::IsolationAddresses;
 use self::peer::Peer;
 use self::versions::PairVersions;
 use super::requests::{INBOX, Requests};
 use super::{ConnectionNumber, PairConfig};
 use crate::rpc::{Purpose, Rejection, RunId};
+use crate::service::ServerStatus;
 use crate::transport::{Addr, Fingerprint, Servers, Stream};
 use crate::types::{ClusterId, ServerId};
 use crate::watched::Watched;
@@ -64,6 +69,7 @@ pub(crate) struct PairHandle {
     own: Own,
     versions: Arc<PairVersions>,
     servers: Servers,
+    isolation_addresses: Arc<IsolationAddresses>,
 }
 
 /// What distinguishes this server from others.
@@ -76,7 +82,7 @@ struct Own {
 
 impl PairHandle {
     /// Creates an engine. It runs while both futures are polled, and stops when they are dropped.
-    /// The first is the driver; the second keeps the peer's address up to date.
+    /// The first is the driver; the second watches the peer's address and the isolation addresses.
     pub(crate) fn new(
         config: &PairConfig,
     ) -> (
@@ -110,9 +116,12 @@ impl PairHandle {
             },
             versions: peer.versions.clone(),
             servers: config.servers.clone(),
+            isolation_addresses: config.isolation_addresses.clone(),
         };
         let running = driver.run(config.timing.busy_poll);
-        (pair, running, peer.keep_located())
+        let addresses = config.isolation_addresses.clone();
+        let watching = async move { join(peer.keep_located(), addresses.monitor()).await.0 };
+        (pair, running, watching)
     }
 
     /// Why a connection is refused, if it is. Notes the `version` of a connection from the peer.
@@ -148,6 +157,13 @@ impl PairHandle {
         self.servers.address(self.own.me.peer()).clone()
     }
 
+    /// Returns the engine's part of the status.
+    pub(crate) async fn status(&self) -> ServerStatus {
+        let mut status = self.requests.status().await;
+        status.isolation_addresses = self.isolation_addresses.status();
+        status
+    }
+
     /// Submits requests to the driver.
     pub(crate) const fn requests(&self) -> &Requests {
         &self.requests
@@ -175,6 +191,7 @@ fn settings(config: &PairConfig) -> Settings {
     Settings {
         cluster_seed: Uuid::new_v4().as_u64_pair().0,
         peer_is_remote: config.servers.address(config.me.peer()).may_be_remote(),
+        has_isolation_address: !config.isolation_addresses.is_empty(),
         peer_is_proxied: config.peer_addr.is_some(),
         ..Settings::new(
             config.me,
@@ -204,6 +221,7 @@ mod tests {
             me: ServerId::A,
             run: RunId(1),
             peer_addr: None,
+            isolation_addresses: IsolationAddresses::none(),
             alone: true,
             timing: Timing::default(),
             limits: Limits::default(),

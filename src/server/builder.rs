@@ -54,6 +54,22 @@ impl ServerBuilder {
         self
     }
 
+    /// Adds the address of a third machine, by which this server finds out that it is cut off.
+    /// Default: none, and no third machine is dialed.
+    ///
+    /// The server then replaces a silent peer only while one of these addresses, or the peer's own
+    /// host, accepts or refuses TCP connections. So a server that loses its network acknowledges
+    /// nothing, even to clients on its own host. If the peer's host and all addresses are away, it
+    /// serves nobody until one returns.
+    ///
+    /// The server sends no bytes there. Name a router, or a closed port, and do so at both servers.
+    /// [`bind`](Self::bind) refuses an address of either server's host, but looks up no name for
+    /// that.
+    pub fn isolation_address(mut self, addr: Addr) -> Self {
+        self.config.isolation_addresses.push(addr);
+        self
+    }
+
     /// Sets whether to serve without a peer if none answers. Default: no.
     ///
     /// Use it for the first start of a server whose peer is gone for good. If the peer runs and
@@ -101,7 +117,8 @@ impl ServerBuilder {
     ///
     /// # Errors
     ///
-    /// [`BindError`] if the address is in use or does not belong to this machine.
+    /// [`BindError`] if the address is in use or does not belong to this machine, or if an
+    /// isolation address is not that of a third machine.
     ///
     /// # Panics
     ///

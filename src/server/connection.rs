@@ -228,8 +228,8 @@ async fn serve_client(
     let ends = shared.trust.ends(stream.security(), caller.clone());
     let arrival = Arrival {
         last_heard: Some(Instant::now()),
-        http_request: None,
         is_remote: stream.is_remote,
+        ..Arrival::UNKNOWN
     };
     let rpc = Dispatch(ClientHandler::new(shared.clone(), address, caller, arrival)).serve();
     let most = shared.limits.calls_per_connection;

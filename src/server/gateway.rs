@@ -31,7 +31,7 @@ use super::connection::{log_refusal, log_rejection};
 use super::http_budgets::HttpBudgets;
 use super::observer::{Observer, SomeLocks, list};
 use super::rpc::ClientHandler;
-use crate::engine::{Arrival, Engine, Permit, RequestTrace};
+use crate::engine::{Arrival, Permit, RequestTrace};
 use crate::rpc::Rejection;
 use crate::service::{
     Answer, History, LockInfo, Mirror, Priority, QueueEntryInfo, Refusal, Request,
@@ -42,7 +42,10 @@ use crate::types::{ClientAddress, LockName};
 
 /// Where clients of another protocol reach a server. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Gateway(pub(super) Observer);
+pub struct Gateway {
+    pub(super) observer: Observer,
+    pub(super) infers_isolation: bool,
+}
 
 /// A connection that speaks another protocol.
 pub struct GatewayConnection {
@@ -81,19 +84,26 @@ impl Gateway {
     ///
     /// Safe.
     pub async fn started(&self) {
-        self.0.started().await;
+        self.observer.started().await;
+    }
+
+    /// Whether the server must learn from its clients that they hear it (rule M15), as in a pair on
+    /// two hosts without an isolation address.
+    #[must_use]
+    pub const fn infers_isolation(&self) -> bool {
+        self.infers_isolation
     }
 
     /// Sets the connection limit of the gateway's listener, from which the limit of waiting
     /// requests is derived. Only the first call counts.
     pub fn set_max_connections(&self, limit: usize) {
-        let _ = self.0.http().max_connections.set(limit);
+        let _ = self.observer.http().max_connections.set(limit);
     }
 
     /// Begins a connection from `who`. None if the server does not run.
     #[must_use]
     pub fn connect(&self, stream: &Stream, who: String) -> Option<GatewayConnection> {
-        let (runtime, shared) = self.0.running()?;
+        let (runtime, shared) = self.observer.running()?;
         let handshake = Instant::now();
         Some(GatewayConnection {
             runtime: runtime.clone(),
@@ -101,11 +111,11 @@ impl Gateway {
             who,
             is_remote: stream.is_remote,
             security: stream.shared_security(),
-            budgets: self.0.http().clone(),
+            budgets: self.observer.http().clone(),
             last: Mutex::default(),
             handshake,
             last_exchange: Mutex::new(handshake),
-            _counted: self.0.http().connections.take(usize::MAX),
+            _counted: self.observer.http().connections.take(usize::MAX),
         })
     }
 }
@@ -167,12 +177,6 @@ impl GatewayConnection {
         })
     }
 
-    /// Whether the server belongs to a pair, which must know that its clients hear it.
-    #[must_use]
-    pub fn is_to_pair(&self) -> bool {
-        matches!(self.shared.engine, Engine::Pair(_))
-    }
-
     /// Notes, before the first request, that the connection may have waited since `earliest`.
     pub fn note_handshake(&mut self, earliest: Instant) {
         self.handshake = earliest;
@@ -193,6 +197,7 @@ impl GatewayConnection {
             last_heard: Some(self.note_exchange(now)),
             http_request: Some(now),
             is_remote: self.is_remote,
+            ..Arrival::UNKNOWN
         }
     }
 

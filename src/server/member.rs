@@ -142,6 +142,7 @@ impl Server {
         let storage = storage.map_err(|reason| BindError::Data { reason })?;
         Ok(Self {
             me: None,
+            infers_isolation: false,
             engine: EngineConfig::Quorum(Box::new(MemberConfig {
                 address,
                 servers: options.servers,

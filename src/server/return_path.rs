@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use crate::engine::Arrival;
 use crate::service::Request;
+use crate::types::ClientId;
 
 /// For how long TCP may go on sending new data without an acknowledgement. The retransmission
 /// timeout is about 200 ms on a LAN, and 1 s before the first measurement.
@@ -29,7 +30,7 @@ pub(super) struct ReturnPath {
     arrival: Arrival<Instant>,
     /// When a request arrived that a much later one will show to have been acknowledged.
     earlier: Option<Instant>,
-    /// The first request since then that the client was told to repeat, and when.
+    /// The first recent request that the client was told to repeat, and when.
     refused: Option<(RequestHash, Instant)>,
 }
 
@@ -66,9 +67,16 @@ impl ReturnPath {
         if now - earlier >= UNACKNOWLEDGED_SENDING {
             self.note_heard(earlier);
             self.earlier = Some(now);
-            self.refused = None;
         }
-        self.arrival
+        // A request that was given up must make room for one that its client does repeat.
+        self.refused
+            .take_if(|(_, at)| now - *at >= UNACKNOWLEDGED_SENDING);
+        // A ticket's renewal never shares a batch.
+        let client = requests.first().and_then(Request::client);
+        Arrival {
+            is_for_ticket: client.and_then(ClientId::lease).is_some(),
+            ..self.arrival
+        }
     }
 
     /// Notes that the client was told to repeat a request. Only the first one is kept, or each of
@@ -85,7 +93,7 @@ impl ReturnPath {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::LockName;
+    use crate::types::{Lease, LockName, Seq, SessionId};
 
     fn request(name: &str) -> Request {
         let name = LockName::new(name).expect("a good name");
@@ -118,6 +126,33 @@ mod tests {
     fn a_much_later_request_shows_that_an_earlier_one_was_acknowledged() {
         let requests = [(0, "x"), (1_999, "y"), (2_000, "z"), (2_001, "z")];
         assert_eq!(heard(false, requests), [None, None, Some(0), Some(2_000)]);
+    }
+
+    #[test]
+    fn a_fresh_refusal_is_remembered_at_any_phase_of_a_busy_connection() {
+        let start = Instant::now();
+        let at = |millis| start + Duration::from_millis(millis);
+        let mut path = ReturnPath::new(Arrival::UNKNOWN);
+        path.note_requests(at(0), &[request("x")]);
+        path.note_refusal(at(1_990), RequestHash::of(&request("x")));
+        path.note_requests(at(2_000), &[request("y")]);
+        let repeated = path.note_requests(at(2_010), &[request("x")]);
+        assert_eq!(repeated.last_heard, Some(at(1_990)));
+    }
+
+    #[test]
+    fn the_renewal_of_a_ticket_is_told_from_the_reconciliation_of_a_clerk() {
+        let ticket = ClientId::of_ticket(Lease::try_from(3_000).expect("a lease"));
+        for client in [ticket, ClientId::of_clerk()] {
+            let holdings = Request::Holdings {
+                client,
+                session: SessionId(1),
+                from: Seq(0),
+            };
+            let mut path = ReturnPath::new(Arrival::UNKNOWN);
+            let arrival = path.note_requests(Instant::now(), &[holdings]);
+            assert_eq!(arrival.is_for_ticket, client == ticket);
+        }
     }
 
     #[test]

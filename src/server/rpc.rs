@@ -31,7 +31,9 @@ pub(super) struct ClientHandler {
     /// The client's identity; `None` without an access policy.
     caller: Option<Arc<Caller>>,
     owned_times: Arc<OwnedTimes>,
-    return_path: Arc<Mutex<ReturnPath>>,
+    arrival: Arrival<Instant>,
+    /// Only where the engine reads it.
+    return_path: Option<Arc<Mutex<ReturnPath>>>,
 }
 
 impl ClientHandler {
@@ -41,18 +43,20 @@ impl ClientHandler {
         caller: Option<Arc<Caller>>,
         arrival: Arrival<Instant>,
     ) -> Self {
+        let is_tracked = shared.infers_isolation;
         Self {
             shared,
             address,
             caller,
             owned_times: Arc::default(),
-            return_path: Arc::new(Mutex::new(ReturnPath::new(arrival))),
+            arrival,
+            return_path: is_tracked.then(|| Arc::new(Mutex::new(ReturnPath::new(arrival)))),
         }
     }
 
-    fn return_path(&self) -> MutexGuard<'_, ReturnPath> {
-        let path = self.return_path.lock();
-        path.unwrap_or_else(PoisonError::into_inner)
+    fn return_path(&self) -> Option<MutexGuard<'_, ReturnPath>> {
+        let path = self.return_path.as_ref()?.lock();
+        Some(path.unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Applies the access policy, and logs a denial.
@@ -139,8 +143,13 @@ impl RequestHandler for ClientHandler {
         let is_timed = self.shared.timing.slow_request.is_some();
         let trace = RequestTrace::begin(trace, is_timed);
         let is_alone = requests.len() == 1;
-        let arrival = self.return_path().note_requests(Instant::now(), &requests);
-        let first = requests.first().map(RequestHash::of);
+        let (arrival, first) = match self.return_path() {
+            Some(mut path) => (
+                path.note_requests(Instant::now(), &requests),
+                requests.first().map(RequestHash::of),
+            ),
+            None => (self.arrival, None),
+        };
         let mut timers = Vec::new();
         let mut breaks = Vec::new();
         let admit = |(index, mut request): (usize, Request)| {
@@ -164,8 +173,9 @@ impl RequestHandler for ClientHandler {
         answers.inspect(move |answers| {
             if let Some(first) = first
                 && matches!(answers[0], Err(Refusal::NotReady | Refusal::Interrupted))
+                && let Some(mut path) = self.return_path()
             {
-                self.return_path().note_refusal(Instant::now(), first);
+                path.note_refusal(Instant::now(), first);
             }
             let caller = self.caller.as_deref();
             let address = &self.address;

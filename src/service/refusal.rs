@@ -9,11 +9,11 @@ use crate::types::NameError;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// The server has not met its peer yet, or has no role. This attempt was not executed; an
-    /// earlier one may have been.
+    /// The server has not met its peer yet, has no role, or may be cut off. This attempt was not
+    /// executed; an earlier one may have been.
     #[error(
-        "the server is not ready: it has no leader, waits for its peer, or is stopping (its log \
-         says more)"
+        "the server is not ready: it has no leader, waits for its peer, may be cut off, or is \
+         stopping (its log says more)"
     )]
     NotReady,
     /// The server lost its role before it could answer. The call may have been executed.

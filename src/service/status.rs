@@ -1,5 +1,6 @@
 //! The answer to `status`: a server's role, and what it knows of the other servers.
 
+use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -50,11 +51,32 @@ pub struct PeerStatus {
     pub problem: Option<String>,
 }
 
+/// An isolation address of a pair's server, as that server has last found it.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct IsolationAddressStatus {
+    /// The address.
+    pub address: String,
+    /// Why it did not answer; `None` if it did.
+    pub problem: Option<String>,
+}
+
+impl fmt::Display for IsolationAddressStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the isolation address {} ", self.address)?;
+        match &self.problem {
+            None => f.write_str("answers"),
+            Some(problem) => write!(f, "does not answer: {problem}"),
+        }
+    }
+}
+
 /// A server's view of itself and its peer.
 // A new field must be added at the end of this struct, even if only members of a cluster report it:
 // see `Extensible`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub struct ServerStatus {
     /// The server's index in the list, if it belongs to a pair.
     pub server: Option<ServerId>,
@@ -74,8 +96,8 @@ pub struct ServerStatus {
     /// members are: [`Self::peers`] names those that are not. False while it is
     /// [`stopping`](Self::stopping).
     pub in_sync: bool,
-    /// Whether the others must confirm it before it answers: it was paused, and may have been
-    /// replaced meanwhile, or it leads and no majority has answered it lately.
+    /// Whether the others must confirm it before it answers: it was paused or is cut off, and may
+    /// have been replaced meanwhile, or it leads and no majority has answered it lately.
     pub unconfirmed: bool,
     /// How long ago it last heard from the other server of a pair, from its leader, or, if it
     /// leads, from a majority. `None` while it has no role.
@@ -152,6 +174,13 @@ pub struct ServerStatus {
     /// caught up, tokens can repeat after a restore.
     #[serde(default)]
     pub tokens_ahead: Option<Duration>,
+    /// Whether neither its peer nor any of its isolation addresses answers, so that it serves no
+    /// client. Always false without an isolation address.
+    #[serde(default)]
+    pub cut_off: bool,
+    /// Its isolation addresses, once it has tried them. It does so about once a minute.
+    #[serde(default)]
+    pub isolation_addresses: Vec<IsolationAddressStatus>,
 }
 
 impl ServerStatus {
@@ -219,6 +248,8 @@ impl ServerStatus {
             stopping: false,
             highest_token: None,
             tokens_ahead: None,
+            cut_off: false,
+            isolation_addresses: Vec::new(),
         }
     }
 }

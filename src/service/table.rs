@@ -11,14 +11,27 @@
 //! | answer | the variants of [`Answer`] that a client accepts |
 //! | right | what the access policy must allow; `None` for the caller's session, and listings |
 
-use self::Sender::{Anyone, Client, Numbered, Reader};
+use self::Sender::{Anyone, Client, Numbered, Reader, Scoped};
 use super::{Answer, CallId, EntryChange, Request, Right, Scope, Verb};
 use crate::types::{ClientId, LockName, LockPatterns};
+
+/// The client and the call that a row's sender names.
+macro_rules! ids {
+    (Numbered $id:expr) => {
+        (Some($id.client), Some($id))
+    };
+    (Client $client:expr) => {
+        (Some($client), None)
+    };
+    ($other:ident $($field:expr)?) => {
+        (None, None)
+    };
+}
 
 /// Generates one exhaustive `match` for each column.
 macro_rules! table {
     ($(
-        $request:pat $(if $guard:expr)? => $sender:expr,
+        $request:pat $(if $guard:expr)? => $sender:ident $(($field:expr))?,
         $since:literal $metric:literal $priority:ident $class:ident
         $answer:ident $(/ $other:ident)? $right:expr;
     )*) => {
@@ -30,7 +43,11 @@ macro_rules! table {
 
             #[expect(unreachable_patterns, reason = "a guard would keep its row borrowed")]
             const fn sender(&mut self) -> Sender<'_> {
-                match self { $($request => $sender,)* }
+                match self { $($request => Sender::$sender $((&mut $field))?,)* }
+            }
+
+            const fn ids(&self) -> (Option<ClientId>, Option<CallId>) {
+                match self { $($request $(if $guard)? => ids!($sender $($field)?),)* }
             }
 
             pub(crate) const fn since(&self) -> u16 {
@@ -72,66 +89,66 @@ macro_rules! table {
 table! {
     // request => sender,
     //  since  metric           priority  class  answer         right
-    Self::Call { id, name, verb: Verb::Lock } => Numbered(id),
+    Self::Call { id, name, verb: Verb::Lock } => Numbered(*id),
         11     "lock"           Call      Small  Call           Some((Right::Lock, name));
-    Self::Call { id, name, verb: Verb::Unlock } => Numbered(id),
+    Self::Call { id, name, verb: Verb::Unlock } => Numbered(*id),
         11     "unlock"         Call      Small  Call           Some((Right::Lock, name));
-    Self::Acquire { id, name, .. } => Numbered(id),
+    Self::Acquire { id, name, .. } => Numbered(*id),
         11     "acquire"        Call      Small  Acquired       Some((Right::Lock, name));
-    Self::AcquireWith { id, name, .. } => Numbered(id),
+    Self::AcquireWith { id, name, .. } => Numbered(*id),
         13     "acquire"        Call      Small  Acquired       Some((Right::Lock, name));
-    Self::AcquireEntry { client, name, .. } => Client(client),
+    Self::AcquireEntry { client, name, .. } => Client(*client),
         15     "acquire"        Call      Small  Acquired       Some((Right::Lock, name));
-    Self::Release { id, .. } => Numbered(id),
+    Self::Release { id, .. } => Numbered(*id),
         11     "release"        Exempt    Small  Call           None;
     Self::ChangeEntry { id, change: EntryChange::Release | EntryChange::Withdraw, .. }
-        => Client(&mut id.client),
+        => Client(id.client),
         15     "release"        Exempt    Small  Call           None;
-    Self::ChangeEntry { id, change: EntryChange::Decline { .. }, .. } => Client(&mut id.client),
+    Self::ChangeEntry { id, change: EntryChange::Decline { .. }, .. } => Client(id.client),
         17     "release"        Exempt    Small  Call           None;
-    Self::Withdraw { id, .. } => Numbered(id),
+    Self::Withdraw { id, .. } => Numbered(*id),
         18     "release"        Exempt    Small  Call/Acquired  None;
     // The batcher sends `Poll` instead of `LongPoll` to a server before version 13.
-    Self::Poll { client, .. } | Self::LongPoll { client, .. } => Client(client),
+    Self::Poll { client, .. } | Self::LongPoll { client, .. } => Client(*client),
         11     "poll"           Exempt    Held   Notifications  None;
-    Self::KeepAlive { client, .. } => Client(client),
+    Self::KeepAlive { client, .. } => Client(*client),
         11     "keep_alive"     Exempt    Small  Done           None;
-    Self::OpenSession { client, .. } => Client(client),
+    Self::OpenSession { client, .. } => Client(*client),
         11     "open_session"   Call      Small  Opened         None;
-    Self::CloseSession { client, .. } => Client(client),
+    Self::CloseSession { client, .. } => Client(*client),
         11     "close_session"  Exempt    Small  Done           None;
-    Self::Holdings { client, .. } => Client(client),
+    Self::Holdings { client, .. } => Client(*client),
         11     "holdings"       Exempt    Large  Holdings       None;
-    Self::Grants { client, .. } => Client(client),
+    Self::Grants { client, .. } => Client(*client),
         15     "holdings"       Exempt    Large  Grants         None;
-    Self::Retain { id, .. } => Numbered(id),
+    Self::Retain { id, .. } => Numbered(*id),
         11     "retain"         Call      Small  Call           None;
-    Self::ChangeEntry { id, change: EntryChange::Retain(_), .. } => Client(&mut id.client),
+    Self::ChangeEntry { id, change: EntryChange::Retain(_), .. } => Client(id.client),
         16     "retain"         Call      Small  Call           None;
-    Self::SetValue { id, .. } => Numbered(id),
+    Self::SetValue { id, .. } => Numbered(*id),
         13     "set_value"      Call      Small  Call           None;
-    Self::ChangeEntry { id, change: EntryChange::SetValue(_), .. } => Client(&mut id.client),
+    Self::ChangeEntry { id, change: EntryChange::SetValue(_), .. } => Client(id.client),
         15     "set_value"      Call      Small  Call           None;
     Self::Show { name } | Self::ShowReleased { name } => Anyone,
         11     "show"           Call      Large  Lock           Some((Right::Look, name));
-    Self::List { visible, .. } => Reader(visible),
+    Self::List { visible, .. } => Reader(*visible),
         11     "list"           Call      Large  Page           None;
-    Self::Break { id, name, .. } => Numbered(id),
+    Self::Break { id, name, .. } => Numbered(*id),
         11     "break_lock"     Call      Small  Call           Some((Right::Break, name));
-    Self::FindEntry { client, .. } => Client(client),
+    Self::FindEntry { client, .. } => Client(*client),
         12     "find_entry"     Exempt    Large  Entry          None;
-    Self::Watch(watch) if watch.hold.is_zero() => watch.scope.sender(),
+    Self::Watch(watch) if watch.hold.is_zero() => Scoped(watch.scope),
         13     "watch"          Call      Large  Updates        watch.scope.right();
-    Self::Watch(watch) => watch.scope.sender(),
+    Self::Watch(watch) => Scoped(watch.scope),
         13     "watch"          Watch     Held   Updates        watch.scope.right();
     // A try-acquire would reveal the same, so `IsHeld` needs only the right to lock.
     Self::IsHeld { name } => Anyone,
         14     "is_held"        Call      Small  Call           Some((Right::Lock, name));
     Self::IsRecorded { name } => Anyone,
         16     "is_held"        Call      Small  Call           Some((Right::Lock, name));
-    Self::HeldName { client, .. } => Client(client),
+    Self::HeldName { client, .. } => Client(*client),
         14     "held_name"      Exempt    Large  Name           None;
-    Self::History(history) => history.scope.sender(),
+    Self::History(history) => Scoped(history.scope),
         14     "history"        Call      Large  History        history.scope.right();
     Self::CheckRecords => Anyone,
         14     "check_records"  Call      Small  Done           None;
@@ -148,6 +165,8 @@ enum Sender<'a> {
     Client(&'a mut ClientId),
     /// A read of many locks, restricted to those that the caller may see.
     Reader(&'a mut Option<LockPatterns>),
+    /// A read of one lock or of many, as its scope says.
+    Scoped(&'a mut Scope),
     /// A request about at most one lock, which needs no session.
     Anyone,
 }
@@ -181,39 +200,35 @@ pub(crate) type Fits = fn(&Answer) -> bool;
 
 impl Request {
     /// The client that sends the request, if it is about a session.
+    #[must_use]
+    pub const fn client(&self) -> Option<ClientId> {
+        self.ids().0
+    }
+
+    /// The same client, for its server to attach the caller's identity.
     pub const fn client_mut(&mut self) -> Option<&mut ClientId> {
         match self.sender() {
             Numbered(CallId { client, .. }) | Client(client) => Some(client),
-            Reader(_) | Anyone => None,
+            Reader(_) | Scoped(_) | Anyone => None,
         }
     }
 
     /// The id of the request, if it is a numbered call.
     #[cfg(feature = "server")]
-    pub(crate) const fn call_id(&mut self) -> Option<CallId> {
-        match self.sender() {
-            Numbered(id) => Some(*id),
-            Client(_) | Reader(_) | Anyone => None,
-        }
+    pub(crate) const fn call_id(&self) -> Option<CallId> {
+        self.ids().1
     }
 
     /// The locks that the client may see, if the request is about many.
     pub const fn visible_mut(&mut self) -> Option<&mut Option<LockPatterns>> {
         match self.sender() {
-            Reader(visible) => Some(visible),
-            Numbered(_) | Client(_) | Anyone => None,
+            Reader(visible) | Scoped(Scope::Prefix { visible, .. }) => Some(visible),
+            Numbered(_) | Client(_) | Scoped(Scope::Holders(_)) | Anyone => None,
         }
     }
 }
 
 impl Scope {
-    const fn sender(&mut self) -> Sender<'_> {
-        match self {
-            Self::Holders(_) => Anyone,
-            Self::Prefix { visible, .. } => Reader(visible),
-        }
-    }
-
     const fn right(&self) -> Option<(Right, &LockName)> {
         match self {
             Self::Holders(name) => Some((Right::Look, name)),

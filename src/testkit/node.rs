@@ -2,6 +2,7 @@
 //! methods.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ pub(super) struct Node {
     /// The proxy for each other server.
     pub(super) links: BTreeMap<ServerId, Proxy>,
     is_deaf: bool,
-    is_unplugged: AtomicBool,
+    pub(super) is_unplugged: Arc<AtomicBool>,
 }
 
 impl Node {
@@ -44,7 +45,7 @@ impl Node {
             links,
             listen,
             is_deaf: false,
-            is_unplugged: AtomicBool::new(false),
+            is_unplugged: Arc::default(),
         }
     }
 

@@ -11,6 +11,7 @@
 mod faults;
 mod inspect;
 mod options;
+mod router;
 
 #[cfg(test)]
 mod tests;

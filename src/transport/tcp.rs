@@ -16,6 +16,7 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use super::addr::{Host, host_and_port};
+use super::connect_hook::report_refusal;
 use super::names::{Name, Names};
 use super::race::race;
 use super::{Accept, Addr, Listener, Stream};
@@ -127,7 +128,7 @@ async fn connect_to(addr: SocketAddr, segments: Segments) -> io::Result<TcpStrea
     if is_small && platform::NEGOTIATES_SEGMENTS {
         platform::limit_segments(&SockRef::from(&socket), SMALL_SEGMENT_BYTES)?;
     }
-    let stream = socket.connect(addr).await?;
+    let stream = socket.connect(addr).await.inspect_err(report_refusal)?;
     if is_small && !platform::NEGOTIATES_SEGMENTS {
         platform::limit_segments(&SockRef::from(&stream), SMALL_SEGMENT_BYTES).map_err(as_reset)?;
     }

@@ -1,12 +1,16 @@
 //! The host of one server loses its network and gets it back, while clients work at the others.
 //!
-//! Both servers of a pair then go on alone. The unplugged one misses all work, and in a long outage
-//! it expires every session. Its state must neither win nor answer a client.
+//! Without an isolation address, both servers of a pair then go on alone. The unplugged one misses
+//! all work, and in a long outage it expires every session. Its state must neither win nor answer a
+//! client. With an isolation address, it finds out that it is the one that is cut off.
 
 use std::time::Duration;
 
 use futures::future::join_all;
-use lockservice::testkit::{Cluster, ClusterOptions, Faults, Pair, PairOptions, Uplink};
+use lockservice::clerk::RoleName;
+use lockservice::testkit::{
+    Cluster, ClusterOptions, Faults, Pair, PairOptions, Uplink, wait_within,
+};
 use lockservice::{Clerk, GuardState, ServerId, Servers};
 use tokio::time::sleep;
 
@@ -32,7 +36,20 @@ struct Scene<K> {
 }
 
 async fn pair(primary: ServerId, unplugged: ServerId) -> Scene<Pair> {
-    let mut pair = Pair::start(PairOptions::memory()).await;
+    pair_with(PairOptions::memory(), primary, unplugged).await
+}
+
+async fn pair_with_address(primary: ServerId, unplugged: ServerId) -> Scene<Pair> {
+    pair_with(
+        PairOptions::memory().isolation_address(),
+        primary,
+        unplugged,
+    )
+    .await
+}
+
+async fn pair_with(options: PairOptions, primary: ServerId, unplugged: ServerId) -> Scene<Pair> {
+    let mut pair = Pair::start(options).await;
     if primary == ServerId::B {
         pair.restart(ServerId::A);
         pair.wait_whole().await;
@@ -167,6 +184,39 @@ outages! {
     backup_b => pair(ServerId::A, ServerId::B),
     primary_b => pair(ServerId::B, ServerId::B),
     backup_a => pair(ServerId::B, ServerId::A),
+    primary_with_isolation_address => pair_with_address(ServerId::A, ServerId::A),
+    backup_with_isolation_address => pair_with_address(ServerId::A, ServerId::B),
     leader => cluster(true),
     follower => cluster(false),
+}
+
+async fn the_unplugged_server_finds_out(options: PairOptions) {
+    let pair = Pair::start(options.isolation_address()).await;
+    let clerk = pair.clerk().await;
+    // The server is the primary in its first outage, and the backup in its second.
+    for (name, role) in [("first", RoleName::Primary), ("second", RoleName::Backup)] {
+        let status = async || pair.status(ServerId::A).await;
+        pair.unplug(ServerId::A);
+        let is_cut_off = async || {
+            status()
+                .await
+                .is_some_and(|it| it.cut_off && it.role == role)
+        };
+        wait_within("it is cut off, and keeps its role", LONG, is_cut_off).await;
+        assert_eq!(clerk.lock(name).await, Ok(true));
+
+        pair.plug(ServerId::A);
+        pair.wait_whole().await;
+        assert_eq!(clerk.lock(name).await, Ok(false));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn in_a_pair_with_an_isolation_address_the_unplugged_server_does_not_go_on_alone() {
+    the_unplugged_server_finds_out(PairOptions::memory()).await;
+}
+
+#[tokio::test]
+async fn a_pair_on_threads_can_have_an_isolation_address_too() {
+    the_unplugged_server_finds_out(PairOptions::threads()).await;
 }

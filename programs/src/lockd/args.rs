@@ -17,6 +17,7 @@ use super::access::{AccessOptions, UnprovenError, check_proven};
 use super::admin::AdminOptions;
 use super::config::file::ConfigOptions;
 use super::gateway::HttpOptions;
+use super::isolation;
 use super::logs::LogOptions;
 use super::reload::TrustFiles;
 use super::tls::{self, OpenError, ServerTlsOptions};
@@ -42,6 +43,7 @@ Examples:
 const PAIR_EXAMPLES: &str = "\
 Examples:
   export LOCK_SERVERS=10.0.0.1:5100,10.0.0.2:5100
+  export LOCK_ISOLATION_ADDRESS=10.0.0.254:9
   lockd primary                        on 10.0.0.1
   lockd backup                         on 10.0.0.2
   lockd primary --listen 0.0.0.0:5100  bind another address than the listed one
@@ -162,6 +164,19 @@ pub(super) struct ServeOptions {
     /// For a tunnel or a proxy between the two.
     #[arg(long, value_name = "ADDR", env = "LOCK_PEER_ADDR", value_parser = options::address)]
     peer_addr: Option<Addr>,
+    /// A third machine, by which this server finds out that it is cut off
+    ///
+    /// The server replaces a silent peer only while this address or the peer's host accepts or
+    /// refuses TCP connections. It sends nothing there, so name a router or a closed port. Repeat
+    /// the option, or use commas, for several addresses: one answer suffices.
+    #[arg(
+        long,
+        value_name = "ADDR",
+        env = "LOCK_ISOLATION_ADDRESS",
+        value_delimiter = ',',
+        value_parser = isolation::parse_address
+    )]
+    isolation_address: Vec<Addr>,
     /// Serve without the other server if it does not respond
     ///
     /// Otherwise a server that has just started waits for it. Use this only if the other server is
@@ -206,6 +221,15 @@ pub(super) struct MemberArgs {
     /// all of them respond and are empty, so the option can stay set while the list is current.
     #[arg(long, env = "LOCK_BOOTSTRAP", value_parser = BoolishValueParser::new())]
     bootstrap: bool,
+    /// Only for a pair
+    #[arg(
+        long,
+        hide = true,
+        value_name = "ADDR",
+        env = "LOCK_ISOLATION_ADDRESS",
+        value_parser = isolation::refuse_for_member
+    )]
+    isolation_address: Option<Addr>,
     #[command(flatten)]
     trust: TrustOptions,
     #[command(flatten)]
@@ -388,6 +412,9 @@ impl Cli {
         let mut config = options.tuning.server(&self.cluster.servers, me);
         config.listen.clone_from(&options.listen);
         config.peer_addr.clone_from(&options.peer_addr);
+        config
+            .isolation_addresses
+            .clone_from(&options.isolation_address);
         config.alone = options.alone;
         config
     }

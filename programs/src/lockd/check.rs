@@ -16,7 +16,7 @@ use super::args::{Cli, ServerOptions, TrustError};
 use super::loopback::{LoopbackError, check_listed, check_peer_reach};
 use super::reload::TrustFiles;
 use super::tls::{OpenError, check_local_admin};
-use super::{hint, prepare};
+use super::{hint, isolation, prepare};
 use crate::escape::escaped;
 use crate::exit::{Exit, block_on, complain};
 use crate::output::answer;
@@ -62,8 +62,14 @@ pub(super) fn run(cli: &Cli) -> Exit {
                 complain("lockd", &error);
                 return Exit::Usage;
             }
-            if let ServerOptions::Member(options) = &server {
-                lines.extend(check_listed(options).await.err().map(|it| it.to_string()));
+            match &server {
+                ServerOptions::Pair(config) => {
+                    let tried = config.try_isolation_addresses().await;
+                    lines.extend(tried.iter().map(ToString::to_string));
+                }
+                ServerOptions::Member(options) => {
+                    lines.extend(check_listed(options).await.err().map(|it| it.to_string()));
+                }
             }
             let expiry = trust.expiry();
             lines.extend(expiry.map(|text| format!("a certificate in this server's chain {text}")));
@@ -83,6 +89,7 @@ async fn check(cli: &Cli, server: &ServerOptions, trust: &TrustFiles) -> Result<
         ServerOptions::Pair(config) => {
             config.check()?;
             check_peer_reach(config).await?;
+            isolation::check_names(config).await?;
             config.listen_addr()
         }
         ServerOptions::Member(options) => {

@@ -79,6 +79,11 @@ pub(super) trait Site: Send + Sync + 'static {
     /// The most connections at a time. More wait, and idle ones make room for them.
     fn max_connections(&self) -> usize;
 
+    /// Whether the site must know how long a connection may have waited in the kernel's backlog.
+    fn needs_connection_age(&self) -> bool {
+        false
+    }
+
     /// Admits a connection from `who`, which may be as old as `since`. None closes it.
     fn connect(&self, stream: &Stream, who: String, since: Instant) -> Option<Self::Connection>;
 
@@ -161,9 +166,14 @@ pub(super) fn start<S: Site>(
 async fn serve<S: Site>(mut listener: Listener, site: Arc<S>) {
     let _ = timeout(START_TIMEOUT, site.started()).await;
     let slots = Slots::new(site.max_connections());
-    let mut backlog = Backlog::new(listener.local_addr());
+    let needs_age = site.needs_connection_age();
+    let mut backlog = needs_age.then(|| Backlog::new(listener.local_addr()));
     loop {
-        match backlog.next(listener.accept()).await {
+        let accepted = match &mut backlog {
+            Some(backlog) => backlog.next(listener.accept()).await,
+            None => listener.accept().await.map(|it| (it, Instant::now())),
+        };
+        match accepted {
             Ok(((stream, who), since)) => {
                 let slot = slots.take().await;
                 let site = site.clone();

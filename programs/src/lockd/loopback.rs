@@ -87,7 +87,7 @@ async fn look_up(address: &Addr) -> Option<(IpAddr, bool)> {
 }
 
 /// Returns the addresses of the host; none if there is no host, or it is not known.
-async fn resolve(address: &Addr) -> Vec<SocketAddr> {
+pub(super) async fn resolve(address: &Addr) -> Vec<SocketAddr> {
     let Addr::Tcp(address) = address else {
         return Vec::new();
     };

@@ -14,7 +14,9 @@ use self::timing::Timing;
 use super::table::{Column, table};
 use lockservice::clerk::{AttemptError, DialError, ServerReport, is_whole, mix};
 use lockservice::server::TokenLead;
-use lockservice::service::{MemberStatus, Obstacle, PeerStatus, RoleName, ServerStatus};
+use lockservice::service::{
+    IsolationAddressStatus, MemberStatus, Obstacle, PeerStatus, RoleName, ServerStatus,
+};
 
 /// The rows of the table. Each server has a column, so addresses and numbers fit into 80 columns.
 const ROWS: [&str; 10] = [
@@ -93,6 +95,11 @@ struct Known {
     in_sync: bool,
     /// Whether the other servers must confirm this server's role before it answers clients.
     unconfirmed: bool,
+    /// Whether neither its peer nor an isolation address answers it.
+    #[serde(skip_serializing_if = "Not::not")]
+    cut_off: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    isolation_addresses: Vec<IsolationAddressStatus>,
     /// Whether it was asked to stop.
     #[serde(skip_serializing_if = "Not::not")]
     stopping: bool,
@@ -406,6 +413,8 @@ impl Known {
             acked: status.acked.map(|op| op.0),
             in_sync: status.in_sync,
             unconfirmed: status.unconfirmed,
+            cut_off: status.cut_off,
+            isolation_addresses: status.isolation_addresses.clone(),
             stopping: status.stopping,
             token_lead: token_lead.map(|(highest, ahead)| TokenLead { highest, ahead }),
             obstacle: status.obstacle.map(|obstacle| obstacle.to_string()),

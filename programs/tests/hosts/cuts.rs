@@ -3,6 +3,7 @@
 use lockservice::types::ServerId;
 
 use crate::lan::{Host, Lan};
+use crate::mute::clerk_of;
 
 /// The host has vanished, and connections to it fail at once: with EACCES, EINVAL, EHOSTUNREACH.
 pub(crate) fn no_route() {
@@ -56,6 +57,9 @@ pub(crate) fn rejected() {
     );
     lan.wait_alone(ServerId::A);
     lan.wait_alone(ServerId::B);
+    let lock = || lan.visit(Host::C, async || clerk_of(Host::A).await.lock("x").await);
+    assert_eq!(lock(), Ok(true));
     lan.filter_nothing(Host::A);
     lan.wait_whole();
+    assert_eq!(lock(), Ok(false), "the idle server has erased the lock");
 }

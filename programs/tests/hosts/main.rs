@@ -6,6 +6,7 @@
 
 mod containers;
 mod cuts;
+mod isolation;
 mod lan;
 mod large;
 mod mute;
@@ -24,7 +25,43 @@ const AT_ONCE: usize = 10;
 /// The name of a test, and its function.
 type Scenario = (&'static str, fn());
 
-const SCENARIOS: [Scenario; 31] = [
+const SCENARIOS: [Scenario; 40] = [
+    (
+        "with_an_isolation_address_a_standby_on_the_unplugged_first_host_waits",
+        isolation::standby_on_the_first_host,
+    ),
+    (
+        "with_an_isolation_address_a_standby_on_the_unplugged_second_host_waits",
+        isolation::standby_on_the_second_host,
+    ),
+    (
+        "with_an_isolation_address_a_standby_on_a_host_that_cannot_send_waits",
+        isolation::standby_on_a_mute_host,
+    ),
+    (
+        "with_an_isolation_address_a_brief_outage_grants_no_lock_twice",
+        isolation::brief_outages,
+    ),
+    (
+        "with_an_isolation_address_a_survivor_refuses_nobody",
+        isolation::survivor,
+    ),
+    (
+        "a_hang_and_a_crash_fail_over_while_the_isolation_address_is_away",
+        isolation::without_the_address,
+    ),
+    (
+        "a_server_that_is_cut_off_says_so_and_serves_when_its_isolation_address_returns",
+        isolation::all_away,
+    ),
+    (
+        "a_silent_isolation_address_shows_in_the_log_the_metrics_and_the_status",
+        isolation::silent_address,
+    ),
+    (
+        "an_isolation_address_is_checked_before_the_start",
+        isolation::check,
+    ),
     (
         "a_server_that_is_the_first_process_of_a_container_exits_on_sigterm",
         containers::first_process,

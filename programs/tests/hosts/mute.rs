@@ -153,7 +153,7 @@ pub(crate) fn survivor() {
     });
 }
 
-async fn clerk_of(server: Host) -> Clerk {
+pub(crate) async fn clerk_of(server: Host) -> Clerk {
     let only = Servers::of([format!("{}:5100", server.ip())]).expect("an address");
     let builder = Clerk::builder(only).discovery(false).timeout(LONG);
     builder.connect().await.expect("it answers")
@@ -174,14 +174,14 @@ fn unused_connection(server: Host) -> BufReader<TcpStream> {
 }
 
 /// Opens a connection, and uses it once, so that the server keeps it.
-fn http_connection(server: Host) -> BufReader<TcpStream> {
+pub(crate) fn http_connection(server: Host) -> BufReader<TcpStream> {
     let mut http = unused_connection(server);
     send(&mut http, &list_request(server));
     assert_eq!(read_status(&mut http), "200");
     http
 }
 
-fn send_acquire(http: &mut BufReader<TcpStream>, server: Host, form: &str) {
+pub(crate) fn send_acquire(http: &mut BufReader<TcpStream>, server: Host, form: &str) {
     send(http, &acquire_request(server, form));
 }
 
@@ -198,13 +198,13 @@ fn acquire_request(server: Host, form: &str) -> String {
     )
 }
 
-fn send(http: &mut BufReader<TcpStream>, request: &str) {
+pub(crate) fn send(http: &mut BufReader<TcpStream>, request: &str) {
     let written = http.get_mut().write_all(request.as_bytes());
     written.expect("it is open");
 }
 
 /// Skips the rest of the previous response, and returns the status of the next one.
-fn read_status(http: &mut BufReader<TcpStream>) -> String {
+pub(crate) fn read_status(http: &mut BufReader<TcpStream>) -> String {
     let mut lines = http.lines().map(|line| line.expect("it is open"));
     let status = lines.find_map(|line| Some(line.split_once("HTTP/1.1 ")?.1[..3].to_owned()));
     status.expect("a response")

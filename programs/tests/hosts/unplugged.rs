@@ -10,16 +10,16 @@ use lockservice::types::ServerId;
 
 use crate::lan::{Host, Lan, PEER_TIMEOUT, wait};
 
-const LOCKC: &str = env!("CARGO_BIN_EXE_lockc");
+pub(crate) const LOCKC: &str = env!("CARGO_BIN_EXE_lockc");
 
 /// The lease of a holder. It outlasts a failover on a busy machine.
 const LEASE: Duration = Duration::from_secs(6);
 
 /// An outage in which both servers go on alone.
-const SHORT_OUTAGE: Duration = PEER_TIMEOUT.saturating_mul(3);
+pub(crate) const SHORT_OUTAGE: Duration = PEER_TIMEOUT.saturating_mul(3);
 
 /// An outage in which every lease also ends at the unplugged server.
-const LONG_OUTAGE: Duration = SHORT_OUTAGE.saturating_add(LEASE);
+pub(crate) const LONG_OUTAGE: Duration = SHORT_OUTAGE.saturating_add(LEASE);
 
 /// One round of a monitor, which reads with the `lockc` in `$0` from the host in `$1`.
 const MONITOR: &str = r#"
@@ -188,7 +188,7 @@ fn while_unplugged(lan: &Lan, host: Host, outage: Duration, work: impl FnOnce())
 }
 
 /// Starts `lockc` on the host of the clients.
-fn lockc(lan: &Lan, command: &str) -> Child {
+pub(crate) fn lockc(lan: &Lan, command: &str) -> Child {
     let servers = ["--servers", "a:5100,b:5100"];
     let args: Vec<_> = servers.into_iter().chain(command.split(' ')).collect();
     lan.spawn(Host::C, LOCKC, &args)
@@ -199,7 +199,7 @@ fn hold(lan: &Lan) -> Child {
     hold_on(lan, Host::C, "contended")
 }
 
-fn hold_on(lan: &Lan, host: Host, name: &str) -> Child {
+pub(crate) fn hold_on(lan: &Lan, host: Host, name: &str) -> Child {
     let lease = format!("--lease={}", LEASE.as_secs());
     let run = ["--servers=a:5100,b:5100", "run", &lease, name];
     let args = [run, ["--", "sh", "-c", "echo; exec cat"]].concat();
@@ -209,13 +209,13 @@ fn hold_on(lan: &Lan, host: Host, name: &str) -> Child {
     holder
 }
 
-fn release(holder: Child) {
+pub(crate) fn release(holder: Child) {
     let output = holder.wait_with_output().expect("it is our child");
     assert!(output.status.success(), "the lock was lost: {output:?}");
 }
 
 /// Starts a `curl` that asks one server for the contended lock, and prints the response's status.
-fn acquire(lan: &Lan, server: Host, wait: &str) -> Child {
+pub(crate) fn acquire(lan: &Lan, server: Host, wait: &str) -> Child {
     let form = format!("name=contended&lease={}s&wait={wait}", LEASE.as_secs());
     let url = format!("http://{}:5190/v1/locks/acquire", server.ip());
     let status_only = ["-so", "/dev/null", "-w", "%{http_code}"];
@@ -223,14 +223,14 @@ fn acquire(lan: &Lan, server: Host, wait: &str) -> Child {
     lan.spawn(Host::C, "curl", &args)
 }
 
-fn wait_for_waiters(lan: &Lan, count: usize) {
+pub(crate) fn wait_for_waiters(lan: &Lan, count: usize) {
     wait("the waiter is queued", || {
         let lock = lan.visit(Host::C, async || Lan::clerk().await.show("contended").await);
         lock.expect("answered").entries.len() == 1 + count
     });
 }
 
-fn printed(child: Child) -> String {
+pub(crate) fn printed(child: Child) -> String {
     let output = child.wait_with_output().expect("it is our child");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }

@@ -2,7 +2,7 @@
 //!
 //! The core has no clock, I/O, randomness or tasks. The driver passes in each event and the time,
 //! and executes the effects. So tests explore, replay and simulate the code that runs in
-//! production. Comments mark where the rules M1 to M15 of `docs/protocol.md` are enforced.
+//! production. Comments mark where the rules M1 to M16 of `docs/protocol.md` are enforced.
 //!
 //! A request enters at [`Core::step`] and passes through these files:
 //!
@@ -12,8 +12,9 @@
 //!
 //! A backup *relays* its own clients' requests to the primary (`relay_table.rs`). Failover takes
 //! three more files: `timers.rs` starts a probe, `probes.rs` interprets the result, and `roles.rs`
-//! changes the role. If the peer was merely silent, `isolation.rs` checks that clients reach this
-//! server, and `split_brain.rs` decides whose state survives.
+//! changes the role. If the peer is merely silent, `connectivity.rs` asks if this server is the
+//! one that is cut off. Without an isolation address, `isolation.rs` infers that from the clients'
+//! traffic. If both servers have continued alone, `split_brain.rs` decides whose state survives.
 //!
 //! A *replication stream* is the connection on which a primary forwards. The primary dials it and
 //! calls it [`OutStream`]; the receiver accepts it and calls it [`InStream`]. A *sync* is the state
@@ -21,6 +22,7 @@
 
 mod backup;
 mod black_hole;
+mod connectivity;
 mod event;
 mod failure_detector;
 mod forward;
@@ -40,12 +42,14 @@ mod timers;
 
 use std::time::Duration;
 
+pub(crate) use connectivity::DIAL_ROUNDS;
 pub(crate) use event::{Event, FailureCause, StepDownReason, Suspicion};
 pub(crate) use io::{
     Effect, FrameNumber, InStream, Input, OutStream, ProbeId, ProbeResult, RelayId, Reply, Settings,
 };
 
 use self::backup::{Backup, MinimumStream, Starting};
+use self::connectivity::Connectivity;
 use self::failure_detector::FailureDetector;
 use self::isolation::Isolation;
 use self::primary::{Primary, ReplicationMode};
@@ -71,13 +75,16 @@ pub(crate) struct Core<T> {
     peer_limits: StateLimits,
     role: Role<T>,
     detector: FailureDetector,
+    connectivity: Connectivity,
     /// Why this server cannot pair with the server at the peer's address.
     obstacle: Option<Obstacle>,
     minimum_stream: MinimumStream,
     relays: RelayTable<T>,
-    /// Exists from a failover for silence until the peer joins or this server steps down.
+    /// Exists from a failover that the peer may have survived, until the peer joins or this server
+    /// steps down.
     solo: Option<SoloRecord>,
-    /// Exists from the same failover until a check has passed, or the peer is found.
+    /// Exists from a failover for silence without an isolation address, until a check has passed or
+    /// the peer is found.
     isolation: Option<Isolation<T>>,
     /// What the peer has last reported to have served alone.
     peer_served: Option<Served>,
@@ -114,6 +121,7 @@ impl<T> Core<T> {
             peer_limits: limits,
             role: Role::Starting(Starting::new()),
             detector: FailureDetector::new(settings.peer_timeout, now),
+            connectivity: Connectivity::default(),
             obstacle: None,
             minimum_stream: MinimumStream::new(),
             relays: RelayTable::new(),
@@ -157,10 +165,10 @@ impl<T> Core<T> {
             Input::Request {
                 to,
                 via,
-                mut request,
+                request,
                 arrival,
             } => {
-                self.note_arrival(now, &mut request, arrival);
+                self.note_arrival(now, &request, arrival);
                 let pending = PendingRequest { to, via, request };
                 self.route_request(now, pending, arrival, effects);
             }
@@ -177,6 +185,7 @@ impl<T> Core<T> {
             } => self.frame_answered(now, stream, frame, answer, effects),
             Input::OutStreamClosed { stream } => self.out_stream_closed(now, stream, effects),
             Input::ProbeConnected => self.note_peer_host(now),
+            Input::DialAnswered { probe, round } => self.dial_answered(now, probe, round),
             Input::Probed { probe, result } => self.probed(now, probe, result, effects),
             Input::Relayed { relay, result } => self.relayed(now, relay, result, effects),
             Input::ViewAnnounced { view } => self.view_announced(now, view, effects),
@@ -186,6 +195,7 @@ impl<T> Core<T> {
                 self.checkpoint(now);
             }
         }
+        self.note_reconnection();
         self.assert_invariants(before);
     }
 
@@ -208,6 +218,8 @@ impl<T> Core<T> {
         let refusal = match &self.role {
             // [M11] The pending answers must drain, so no new request may add to them.
             _ if self.is_handing_over() => Refusal::NotReady,
+            // [M16] Nothing can be acknowledged, so a request would wait for the whole outage.
+            _ if self.is_cut_off() => Refusal::NotReady,
             Role::Primary(_) => match &self.solo {
                 None => return self.execute(now, pending, effects),
                 // [M13] This state is about to be dropped.
@@ -292,7 +304,7 @@ impl<T> Core<T> {
 
     /// Returns the part of this server's status that the core knows.
     pub(crate) fn status(&self, now: Now) -> ServerStatus {
-        let unconfirmed = self.is_unconfirmed(now);
+        let unconfirmed = self.is_unconfirmed(now) || self.is_cut_off();
         let trusted = self.has_stream()
             && !self.retiring
             && !unconfirmed
@@ -328,6 +340,7 @@ impl<T> Core<T> {
             acked,
             in_sync,
             unconfirmed,
+            cut_off: self.is_cut_off(),
             last_contact: view.map(|_| self.detector.silence(now)),
             obstacle: self.obstacle,
             different_limits: self.different_limits(),

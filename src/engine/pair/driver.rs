@@ -18,6 +18,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::{AbortHandle, yield_now};
 use tokio::time::{Instant, Sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::clock::Clock;
 use super::core::{
@@ -60,6 +61,8 @@ pub(super) struct Driver {
     /// Set once a relay connection has timed out: later connections use small TCP segments.
     small_relays: bool,
     probe: Option<AbortHandle>,
+    /// Dials the isolation addresses during a probe.
+    dials: Option<(ProbeId, AbortOnDropHandle<()>)>,
     reporter: Reporter,
     history: HistoryKeeper,
     /// Notified when this server has handed over to its peer.
@@ -99,6 +102,7 @@ impl Driver {
             relays: None,
             small_relays: false,
             probe: None,
+            dials: None,
             handed_over: None,
         }
     }
@@ -132,6 +136,7 @@ impl Driver {
             self.reporter
                 .tell_waiting(state, obstacle, &self.peer, peer_timeout);
             self.reporter.tell_alone(&self.peer);
+            self.reporter.tell_reconnection(self.core.is_cut_off());
             // Nearly every message postpones the next wake a little. So the timer is reset only if
             // it has fired, or would fire too late or much too early.
             let wake_at = self.wake_at();
@@ -249,7 +254,9 @@ impl Driver {
             },
             FromPeer::OutStreamClosed { stream } => Input::OutStreamClosed { stream },
             FromPeer::ProbeConnected => Input::ProbeConnected,
+            FromPeer::DialAnswered { probe, round } => Input::DialAnswered { probe, round },
             FromPeer::Probed { probe, result } => {
+                self.dials.take_if(|(current, _)| *current == probe);
                 self.reporter.probed(Some(&result));
                 self.core.set_round_trip(self.peer.round_trip.estimate());
                 Input::Probed { probe, result }
@@ -383,6 +390,7 @@ impl Driver {
                 let request = ProbeRequest::StepDown { view, peer_timeout };
                 self.ask_peer(probe, Duration::ZERO, request);
             }
+            Effect::DialIsolationAddresses { probe, pause } => self.dial_during(probe, pause),
             Effect::AnnounceView { view } => self.announce_view(view),
             Effect::Relay { relay, request } => self.relay(relay, &request),
             Effect::AbandonRelays => self.relays = None,
@@ -425,6 +433,14 @@ impl Driver {
             inbox.send(FromPeer::Probed { probe, result }).await;
         });
         self.probe = Some(task.abort_handle());
+    }
+
+    fn dial_during(&mut self, probe: ProbeId, pause: Duration) {
+        let addresses = self.peer.isolation_addresses.clone();
+        let inbox = self.inbox.clone();
+        let begins = Instant::now() + pause;
+        let task = tokio::spawn(async move { addresses.dial_rounds(probe, begins, &inbox).await });
+        self.dials = Some((probe, AbortOnDropHandle::new(task)));
     }
 
     fn announce_view(&self, view: View) {

@@ -47,6 +47,10 @@ pub(super) enum FromPeer {
         stream: OutStream,
     },
     ProbeConnected,
+    DialAnswered {
+        probe: ProbeId,
+        round: u32,
+    },
     Probed {
         probe: ProbeId,
         result: ProbeResult,

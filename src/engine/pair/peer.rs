@@ -9,6 +9,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::time::sleep;
 
+use super::IsolationAddresses;
 use super::versions::PairVersions;
 use crate::config::{LOOK_UP_AGAIN, LOOK_UP_EVERY};
 use crate::engine::PairConfig;
@@ -36,6 +37,8 @@ pub(super) struct Peer {
     pub(super) small_segments: bool,
     pub(super) versions: Arc<PairVersions>,
     pub(super) round_trip: Arc<RoundTrip>,
+    /// They tell the peer's failure from the loss of this server's own network.
+    pub(super) isolation_addresses: Arc<IsolationAddresses>,
 }
 
 /// The round-trip times of the last two probes that the peer has answered.
@@ -62,14 +65,19 @@ pub(super) struct Connection {
     pub(super) running: BoxFuture<'static, ()>,
 }
 
+/// Repeats dials often enough for a probe to survive the loss of several initial packets.
+pub(super) fn redialing(network: Arc<dyn Network>, peer_timeout: Duration) -> Redial {
+    Redial::new(network, peer_timeout / 8)
+}
+
 impl Peer {
     pub(super) fn new(config: &PairConfig) -> Self {
-        // Dials are repeated often enough for a probe to survive the loss of several initial
-        // packets.
-        let redial = config.timing.peer_timeout / 8;
         let listed = config.servers.address(config.me.peer());
         Self {
-            network: Arc::new(Redial::new(config.network.clone(), redial)),
+            network: Arc::new(redialing(
+                config.network.clone(),
+                config.timing.peer_timeout,
+            )),
             address: config.peer_addr.as_ref().unwrap_or(listed).clone(),
             me: config.me,
             own_address: config.servers.address(config.me).clone(),
@@ -80,6 +88,7 @@ impl Peer {
             small_segments: false,
             versions: Arc::default(),
             round_trip: Arc::default(),
+            isolation_addresses: config.isolation_addresses.clone(),
         }
     }
 

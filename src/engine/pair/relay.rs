@@ -195,6 +195,7 @@ mod tests {
             small_segments: false,
             versions: Arc::default(),
             round_trip: Arc::default(),
+            isolation_addresses: crate::engine::IsolationAddresses::none(),
         };
         let (inbox, mut driver) = mpsc::channel(1);
         let relays = RelayQueue::spawn(peer, 1, Duration::from_mins(1), PeerInbox(inbox));

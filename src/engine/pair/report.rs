@@ -26,6 +26,7 @@ pub(super) struct Reporter {
     probed: Option<&'static str>,
     /// Exists while the server is a primary without a backup.
     alone: Option<Episode>,
+    was_cut_off: bool,
 }
 
 impl Reporter {
@@ -36,6 +37,7 @@ impl Reporter {
             waiting: Throttle::default(),
             probed: None,
             alone: None,
+            was_cut_off: false,
         }
     }
 
@@ -65,6 +67,14 @@ impl Reporter {
                 peer.address,
             );
         }
+    }
+
+    /// Logs the end of the outage that [`Event::CutOff`] has reported.
+    pub(super) fn tell_reconnection(&mut self, is_cut_off: bool) {
+        if self.was_cut_off && !is_cut_off {
+            tracing::info!("this server is no longer cut off");
+        }
+        self.was_cut_off = is_cut_off;
     }
 
     /// Notes the result of a probe; `None` if the peer was silent.
@@ -131,6 +141,7 @@ fn report(event: &Event, peer: &Peer) {
         | Event::PeerDropped { .. } => tracing::error!("{event}"),
         Event::SteppedDown { .. }
         | Event::Unconfirmed { .. }
+        | Event::CutOff
         | Event::LimitsDiffer(_)
         | Event::FrameLost { .. }
         | Event::Dismissing { .. } => {

@@ -1,6 +1,9 @@
 //! The faults of a pair: of its servers, and of the connections between them.
 
+use std::sync::Arc;
+
 use super::Pair;
+use super::router::{self, WithRouter};
 use crate::testkit::faults::impl_faults;
 use crate::testkit::host::Host;
 use crate::testkit::node::Node;
@@ -35,6 +38,13 @@ impl Pair {
         config.listen = Some(self.behind.address(server).clone());
         config.peer_addr = Some(self.link_to(server.peer()).addr().clone());
         config.network = self.network();
+        if self.options.has_isolation_address {
+            config.isolation_addresses.push(router::address());
+            config.network = Arc::new(WithRouter {
+                network: config.network,
+                is_unplugged: self.nodes[server.index()].is_unplugged.clone(),
+            });
+        }
         let host = self.options.hosting.run(config, self.directory.path());
         host.expect("the server can be started")
     }

@@ -28,6 +28,7 @@ use crate::types::ServerId;
 pub struct PairOptions {
     pub(super) hosting: Hosting,
     unix: bool,
+    pub(super) has_isolation_address: bool,
     timing: Timing,
     limits: Limits,
     pub(super) seed: Option<u64>,
@@ -59,6 +60,7 @@ impl PairOptions {
         Self {
             hosting,
             unix: false,
+            has_isolation_address: false,
             timing: Timing::default(),
             limits: Limits::default(),
             seed: None,
@@ -68,6 +70,21 @@ impl PairOptions {
     /// Uses Unix sockets in a new directory, instead of TCP on the loopback address.
     pub const fn unix(mut self) -> Self {
         self.unix = true;
+        self
+    }
+
+    /// Gives both servers an [isolation address](crate::ServerBuilder::isolation_address). It
+    /// answers a server unless that one is [unplugged](super::Pair::unplug).
+    ///
+    /// # Panics
+    ///
+    /// If the servers are processes, which the kit cannot cut off from an address.
+    pub fn isolation_address(mut self) -> Self {
+        assert!(
+            !matches!(self.hosting, Hosting::Processes { .. }),
+            "a pair with an isolation address must run on threads or in memory"
+        );
+        self.has_isolation_address = true;
         self
     }
 

@@ -83,6 +83,7 @@ impl Collector for Scrape {
         };
         state(&mut output)?;
         peers(&mut output)?;
+        isolation_addresses(&mut output)?;
         usage::limits(&mut output)?;
         usage::identities(&mut output)?;
         member(&mut output)?;
@@ -223,6 +224,21 @@ fn peers(output: &mut Output<'_, '_>) -> fmt::Result {
             let members =
                 members.map(|it| sample(it.member.to_string(), &it.address, it.problem.is_none()));
             members.chain(backup).collect()
+        },
+    )
+}
+
+fn isolation_addresses(output: &mut Output<'_, '_>) -> fmt::Result {
+    output.gauges(
+        "lockd_isolation_address_up",
+        "Whether each isolation address answered when the server last tried it.",
+        |server| {
+            let addresses = server.status.iter().flat_map(|it| &it.isolation_addresses);
+            let samples = addresses.map(|it| {
+                let labels = vec![("address", it.address.clone())];
+                (labels, yes(it.problem.is_none()))
+            });
+            samples.collect()
         },
     )
 }

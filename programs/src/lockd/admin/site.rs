@@ -120,6 +120,8 @@ fn is_ready(status: &ServerStatus) -> bool {
 fn state(status: &ServerStatus) -> String {
     let note = if status.stopping {
         ", stopping"
+    } else if status.cut_off {
+        ", cut off: neither its peer nor an isolation address answers"
     } else if status.unconfirmed {
         ", unconfirmed: the other servers must answer it first"
     } else {

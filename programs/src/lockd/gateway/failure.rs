@@ -126,7 +126,13 @@ impl Failure {
             }
             _ => {}
         }
-        let message = self.to_string();
+        let message = match self {
+            // [M15] The other server may be gone, and a repetition shows this one that it is heard.
+            Self::Session(GatewayError::Refused(Refusal::NotReady | Refusal::Interrupted)) => {
+                format!("{self}; repeat the request once at this server, and then try the next one")
+            }
+            _ => self.to_string(),
+        };
         let lock = match &self {
             Self::Session(GatewayError::Held(lock)) => lock.as_deref().map(LockView::whole),
             _ => None,

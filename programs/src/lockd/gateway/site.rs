@@ -116,6 +116,10 @@ impl http::Site for Locks {
         self.max_connections
     }
 
+    fn needs_connection_age(&self) -> bool {
+        self.gateway.infers_isolation()
+    }
+
     fn connect(&self, stream: &Stream, who: String, since: Instant) -> Option<GatewayConnection> {
         let mut connection = self.gateway.connect(stream, who)?;
         connection.note_handshake(since);
@@ -141,7 +145,7 @@ impl http::Site for Locks {
         let has_ended = matches!(answer, Err(Failure::Ended(_)));
         let is_not_ready = answer.as_ref().is_err_and(Failure::is_not_ready);
         // [M15] A client that always pipelines shows only by a new connection that it hears us.
-        let must_reconnect = is_pipelined && is_not_ready && connection.is_to_pair();
+        let must_reconnect = is_pipelined && is_not_ready && self.gateway.infers_isolation();
         let answer = answer.unwrap_or_else(Failure::answer);
         if !has_ended && !must_reconnect && connection.keep_idle() {
             answer

@@ -31,6 +31,13 @@ fn is_tls_refusal(error: &AttemptError) -> bool {
     matches!(**error, Tls(_) | Rejected(Rejection::Plaintext))
 }
 
+/// Names each isolation address that does not answer a server.
+fn isolation_warnings(of: &ServerLine) -> impl Iterator<Item = String> {
+    let addresses = of.state.iter().flat_map(|it| &it.isolation_addresses);
+    let silent = addresses.filter(|it| it.problem.is_some());
+    silent.map(|it| format!("At {}, {}.", of.server, escaped(&it.to_string())))
+}
+
 impl ClusterStatus {
     /// Whether no server runs at all.
     pub(crate) fn is_nobody_there(&self) -> bool {
@@ -69,6 +76,7 @@ impl ClusterStatus {
                 .iter()
                 .filter_map(ServerLine::connection_warning),
         );
+        lines.extend(self.servers.iter().flat_map(isolation_warnings));
         let limits = self.different_limits.as_ref();
         lines.extend(limits.map(|limits| {
             format!("The limits of the servers differ, and the smaller ones apply: {limits}.")
@@ -184,7 +192,7 @@ impl ClusterStatus {
             "The state of the other servers is unknown."
         } else if self
             .states()
-            .filter(|state| state.role == "primary")
+            .filter(|state| state.role == "primary" && !state.cut_off)
             .count()
             > 1
         {
@@ -284,6 +292,9 @@ impl ClusterStatus {
         };
         match obstacle {
             Some(obstacle) => Some(format!("{server} cannot pair with {others}: {obstacle}")),
+            None if state.cut_off => Some(format!(
+                "{server} is cut off: neither {others} nor an isolation address answers it"
+            )),
             None if state.unconfirmed => Some(format!(
                 "{server} was paused: it is unconfirmed until {others} answers it"
             )),

@@ -82,6 +82,7 @@ async fn every_metric_is_documented_and_the_other_way_round() {
         "lockd_certificate_not_after_timestamp_seconds",
         "lockd_identity_usage",
         "lockd_identity_quota",
+        "lockd_isolation_address_up",
         "lockd_snapshot_timestamp_seconds",
     ];
     let mut found = names(&found);

@@ -314,6 +314,23 @@ async fn the_first_example_of_the_docs_holds_and_releases_a_lock() {
 }
 
 #[tokio::test]
+async fn the_first_example_of_the_docs_repeats_a_503_and_exits_without_a_lock() {
+    use Proxy::{Forwards, Replies};
+    let Some(api) = start_if_installed(Group::pair(), ["curl", "jq"]).await else {
+        return;
+    };
+    let refuses_each_once = &[Replies(503), Forwards, Replies(503), Forwards, Replies(503)];
+    for (replies, works) in [(&refuses_each_once[..], true), (&[Replies(409)], false)] {
+        let url = scripted_proxy(&api, replies).await;
+        let script = documented("/v1/locks/acquire").replace("http://127.0.0.1:5190", &url);
+        let script = script.replace("\nsession=", "\necho works\nsession=");
+        let (code, out, err) = Job::start("", "", &script).finish().await;
+        assert_eq!((code == 0, out.contains("works")), (works, works), "{err}");
+        assert_nothing_held(&api).await;
+    }
+}
+
+#[tokio::test]
 async fn the_poll_loop_of_the_docs_waits_for_the_lock() {
     let Some(api) = start_if_installed(Group::pair(), ["curl", "jq"]).await else {
         return;

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use lockservice::testkit::wait_until;
+use lockservice::testkit::{Proxy, wait_until};
 use rustix::process::Signal;
 use tokio::net::UnixStream;
 use tokio::process::Command;
@@ -33,28 +33,63 @@ fn configuration(listen: &str, servers: &[String]) -> String {
     )
 }
 
-#[tokio::test]
-#[ignore = "takes long: `.ci/run exhaustive` runs it"]
-async fn every_renewal_through_nginx_is_answered_while_a_server_hangs() {
+/// Starts nginx before `servers`, and adds its address to those of `api`. `None` without nginx.
+async fn start(api: &mut Api, servers: &[String]) -> Option<Program> {
     if Command::new(NGINX).arg("-v").output().await.is_err() {
-        return say_skipped(format!("the recipe for a reverse proxy needs {NGINX}"));
+        say_skipped(format!("the recipe for a reverse proxy needs {NGINX}"));
+        return None;
     }
-    let mut api = Api::start_on_sockets(Group::cluster()).await;
     let listen = api.group.socket("proxy");
     let file = api.group.path().join("nginx.conf");
-    fs::write(&file, configuration(&listen, &api.addresses)).expect("it is written");
+    fs::write(&file, configuration(&listen, servers)).expect("it is written");
     let mut nginx = Command::new(NGINX);
     nginx.arg("-p").arg(api.group.path()).arg("-c").arg(file);
-    let _nginx = Program::start(nginx);
+    let nginx = Program::start(nginx);
     let listens = async || {
         UnixStream::connect(listen.trim_start_matches("unix:"))
             .await
             .is_ok()
     };
     wait_until("nginx listens", TIMEOUT, listens).await;
-    let proxy = api.addresses.len();
     api.addresses.push(listen);
+    Some(nginx)
+}
 
+#[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
+async fn an_acquire_through_nginx_does_not_wait_for_a_host_that_has_vanished() {
+    let mut api = Api::start_on_sockets(Group::pair()).await;
+    let server = api.addresses[0].parse().expect("an address");
+    let host = Proxy::start(server).await.expect("a proxy");
+    let mut servers = api.addresses.clone();
+    let proxy = servers.len();
+    servers.push(host.addr().to_string().replace("127.0.0.1", "localhost"));
+    let Some(_nginx) = start(&mut api, &servers).await else {
+        return;
+    };
+    let session = api.open(proxy, "lease=1h").await;
+    let ask_each_server = async || {
+        for _ in &servers {
+            let acquire = api.acquire(proxy, &session, "name=job");
+            timeout(TIMEOUT, acquire).await.expect("nginx answers");
+        }
+    };
+    ask_each_server().await;
+    // Open connections fall silent, and new ones fail.
+    host.drop_replies();
+    host.refuse_new();
+    ask_each_server().await;
+}
+
+#[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
+async fn every_renewal_through_nginx_is_answered_while_a_server_hangs() {
+    let mut api = Api::start_on_sockets(Group::cluster()).await;
+    let servers = api.addresses.clone();
+    let proxy = servers.len();
+    let Some(_nginx) = start(&mut api, &servers).await else {
+        return;
+    };
     let session = api.open(proxy, "lease=1h").await;
     let token = api.acquire(proxy, &session, "name=job").await;
     api.group.signal(0, Signal::STOP);

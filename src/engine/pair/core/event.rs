@@ -129,6 +129,8 @@ pub(crate) enum Event {
         /// How late its clock tick was.
         late: Duration,
     },
+    /// Neither the peer nor an isolation address answers, so this server does not fail over.
+    CutOff,
     /// This server cannot pair with the server at the peer's address. Reported once.
     Obstructed { obstacle: Obstacle },
     /// The two servers have different limits on their state. Reported once.
@@ -275,6 +277,10 @@ impl fmt::Display for Event {
                 f,
                 "this server was not running for {late:?}: it is unconfirmed until its peer has \
                  answered"
+            ),
+            Self::CutOff => f.write_str(
+                "this server is cut off: neither its peer nor an isolation address answers, so it \
+                 serves no client until one of them does",
             ),
             Self::Obstructed { obstacle } => {
                 write!(f, "cannot pair with the peer: {obstacle}")

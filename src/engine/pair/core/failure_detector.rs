@@ -243,6 +243,11 @@ impl FailureDetector {
         id
     }
 
+    /// The probe in progress, and when it began.
+    pub(super) fn current_probe(&self) -> Option<(ProbeId, Now)> {
+        self.probe.as_ref().map(|probe| (probe.id, probe.begun))
+    }
+
     /// Whether `id` is the probe in progress.
     pub(super) fn is_probe(&self, id: ProbeId) -> bool {
         self.probe.as_ref().is_some_and(|probe| probe.id == id)

@@ -31,6 +31,7 @@ pub(crate) struct RelayId(pub u64);
 
 /// The settings of a server.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub(crate) struct Settings {
     /// Which server of the pair this is.
     pub(crate) me: ServerId,
@@ -41,6 +42,8 @@ pub(crate) struct Settings {
     pub(crate) peer_is_remote: bool,
     /// Whether a proxy on this machine may accept the connections to the peer (`--peer-addr`).
     pub(crate) peer_is_proxied: bool,
+    /// Whether a third machine tells this server if it is cut off (`--isolation-address`).
+    pub(crate) has_isolation_address: bool,
     /// See [`Timing::peer_timeout`].
     pub(crate) peer_timeout: Duration,
     /// See [`Timing::feed_timeout`].
@@ -75,6 +78,7 @@ impl Settings {
             standalone: alone,
             peer_is_remote: false,
             peer_is_proxied: false,
+            has_isolation_address: false,
             peer_timeout: timing.peer_timeout,
             feed_timeout: timing.feed_timeout,
             session_time_to_live: timing.session_time_to_live,
@@ -121,6 +125,8 @@ pub(crate) enum Input<T> {
     OutStreamClosed { stream: OutStream },
     /// The peer's host has accepted the connection of a probe.
     ProbeConnected,
+    /// An isolation address or the peer's host has answered a round of dials, counted from 0.
+    DialAnswered { probe: ProbeId, round: u32 },
     /// A probe ended.
     Probed { probe: ProbeId, result: ProbeResult },
     /// A relayed request ended.
@@ -200,6 +206,9 @@ pub(crate) enum Effect<T> {
         probe: ProbeId,
         view: View,
     },
+    /// Dial the isolation addresses during the probe of the previous effect, which begins after
+    /// `pause`. Each round that is answered is an [`Input::DialAnswered`].
+    DialIsolationAddresses { probe: ProbeId, pause: Duration },
     /// Tell the peer that this server has a higher view.
     AnnounceView { view: View },
     /// Relay a client's request to the primary.

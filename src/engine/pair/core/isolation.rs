@@ -1,7 +1,8 @@
 //! Keeps a server whose own network is gone from acknowledging anything (rules M14 and M15).
 //!
-//! A server cannot tell a silent peer from its own isolation, so it continues alone in both cases.
-//! If it is the isolated one, its state is old, and two kinds of answers would do harm:
+//! Without an isolation address, a server cannot tell a silent peer from its own isolation, so it
+//! continues alone in both cases. If it is the isolated one, its state is old, and two kinds of
+//! answers would do harm:
 //!
 //! - **Answers during the outage**, which TCP delivers later. A server that cannot send still gets
 //!   requests, so it refuses them until one shows that its client hears this server.
@@ -20,20 +21,20 @@ mod requests;
 use std::time::Duration;
 
 use self::checks::Check;
-use self::requests::{has_locks, is_heard_since, is_read, is_renewal, may_answer_late};
+use self::requests::{
+    has_locks, is_heard_since, is_read, is_remote_reconciliation, is_renewal, may_answer_late,
+};
 use super::failure_detector::Contact;
 use super::pending_answers::PendingAnswer;
 use super::replication_queue::ReplicationQueue;
-use super::split_brain::SoloRecord;
 #[cfg(test)]
 use super::tests::Names;
 use super::{Core, Effect, FailureCause, Now, Role};
 use crate::engine::Arrival;
 use crate::engine::leader::PendingRequest;
-use crate::engine::pair::protocol::SERVED_VERSION;
 use crate::machine::Machine;
 use crate::service::{Answer, Refusal, Request};
-use crate::types::{Token, View};
+use crate::types::Token;
 
 /// The state of a standalone primary that may be cut off from its clients too.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -86,14 +87,13 @@ impl<T> Isolation<T> {
 
 // The failover, and the requests that are in flight then.
 impl<T> Core<T> {
-    /// Whether the peer has the rules M13 to M15. Beside an older one, the higher view wins anyway.
-    fn peer_compares_service(&self) -> bool {
-        let peer = self.settings.peer_version;
-        peer.is_none_or(|it| it.version >= SERVED_VERSION)
+    /// Whether the rules M14 and M15 apply. Under M16, a server that is cut off never fails over.
+    fn infers_isolation(&self) -> bool {
+        !self.settings.has_isolation_address && self.peer_compares_service()
     }
 
     /// Notes a request that arrives while the peer is silent. The probe in progress is its check.
-    pub(super) fn note_arrival(&mut self, now: Now, request: &mut Request, arrival: Arrival<Now>) {
+    pub(super) fn note_arrival(&mut self, now: Now, request: &Request, arrival: Arrival<Now>) {
         let silent_since = self.detector.silent_since();
         let is_silent = self.has_partner() && now >= silent_since;
         if !is_silent || self.machine().is_none_or(|it| is_read(request, it)) {
@@ -126,18 +126,17 @@ impl<T> Core<T> {
     }
 
     fn note_contact(&mut self, at: Now, contact: Contact) {
-        if self.has_partner() && self.peer_compares_service() {
+        if self.has_partner() && self.infers_isolation() {
             self.detector.note_contact(at, contact);
         }
     }
 
-    /// Begins to apply the rules, if this server is about to leave `view` for a silent peer.
-    pub(super) fn suspect_isolation(&mut self, now: Now, view: View, cause: FailureCause) {
-        if cause != FailureCause::Silent || !self.peer_compares_service() {
+    /// Begins to apply the rules, if this server is about to leave a silent peer.
+    pub(super) fn suspect_isolation(&mut self, now: Now, cause: FailureCause) {
+        if cause != FailureCause::Silent || !self.infers_isolation() {
             return;
         }
         let contact = self.detector.contact();
-        self.solo = Some(SoloRecord::new(view, self.detector.silent_since()));
         self.isolation = Some(Isolation {
             failed_over: now,
             contact,
@@ -190,8 +189,8 @@ impl<T> Core<T> {
     }
 
     /// [M15] Returns the reply for an answer that waited for the backup until the failover.
-    pub(super) fn release_answer(&mut self, mut pending: PendingAnswer<T>) -> Effect<T> {
-        let request = &mut pending.request.request;
+    pub(super) fn release_answer(&mut self, pending: PendingAnswer<T>) -> Effect<T> {
+        let request = &pending.request.request;
         let reports_grant = match &pending.result {
             Ok(Answer::Notifications(it)) => !it.answer.changes.is_empty(),
             _ => false,
@@ -211,13 +210,13 @@ impl<T> Core<T> {
     pub(super) fn execute_relay(
         &mut self,
         now: Now,
-        mut pending: PendingRequest<T>,
+        pending: PendingRequest<T>,
         effects: &mut Vec<Effect<T>>,
     ) {
         if self.isolation.is_none() || self.is_handing_over() {
             return self.route_request(now, pending, Arrival::UNKNOWN, effects);
         }
-        let request = &mut pending.request;
+        let request = &pending.request;
         let machine = self.machine();
         let is_read = machine.is_some_and(|it| is_read(request, it));
         if !is_read && self.serves_in_flight(self.is_renewal(request)) {
@@ -232,15 +231,15 @@ impl<T> Core<T> {
 
 // The requests that arrive after the failover.
 impl<T> Core<T> {
-    /// Routes a request at a primary whose peer has fallen silent.
+    /// Routes a request at a primary whose peer may be serving too.
     pub(super) fn route_alone(
         &mut self,
         now: Now,
-        mut pending: PendingRequest<T>,
+        pending: PendingRequest<T>,
         arrival: Arrival<Now>,
         effects: &mut Vec<Effect<T>>,
     ) {
-        let request = &mut pending.request;
+        let request = &pending.request;
         if self.machine().is_some_and(|it| is_read(request, it)) {
             // The read may be the first sign that the network is back.
             if self.isolation.is_some() && !self.detector.has_fresh_probe(now) {
@@ -269,11 +268,13 @@ impl<T> Core<T> {
     }
 
     /// Whether a request shows that its client has heard this server since the peer fell silent.
+    /// A server with an isolation address looks for no such sign.
     fn is_heard(&self, request: &Request, arrival: Arrival<Now>) -> bool {
         let (Some(solo), Role::Primary(primary)) = (&self.solo, &self.role) else {
             return false;
         };
-        is_heard_since(solo.silent_since, request, arrival, primary.view)
+        self.settings.has_isolation_address
+            || is_heard_since(solo.silent_since, request, arrival, primary.view)
     }
 
     /// [M15] Whether a request begins the check. The probe of a server that cannot send would find
@@ -287,16 +288,17 @@ impl<T> Core<T> {
         self.is_fresh(arrival) && (is_heard || !may_be_mute)
     }
 
-    fn admit(&self, now: Now, request: &mut Request, arrival: Arrival<Now>) -> Admission {
+    fn admit(&self, now: Now, request: &Request, arrival: Arrival<Now>) -> Admission {
         let Some(isolation) = &self.isolation else {
             return Admission::Serve;
         };
         let is_fresh = self.is_fresh(arrival);
         let is_recent = now.since(isolation.failed_over) < self.detector.check_time();
         let machine = self.machine();
+        let only_renews = self.is_renewal(request) && !self.reconciles_late(now, request, arrival);
         if isolation.could_send() && (is_recent || !is_fresh) {
             Admission::Serve
-        } else if is_fresh && (self.is_renewal(request) || self.is_local_upkeep(request, arrival)) {
+        } else if is_fresh && (only_renews || self.is_local_upkeep(request, arrival)) {
             Admission::HoldRenewal
         } else if !is_fresh && machine.is_some_and(|it| may_answer_late(request, it)) {
             // [M15] The gateway continues an older HTTP request, whose client may be out of reach.
@@ -306,11 +308,21 @@ impl<T> Core<T> {
         }
     }
 
+    /// Whether a remote clerk reconciles long after the failover of this former primary, which has
+    /// ended its poll then. At a survivor, clerks do so at once, and a refusal would cost seconds.
+    fn reconciles_late(&self, now: Now, request: &Request, arrival: Arrival<Now>) -> bool {
+        let former_primary = self.solo.as_ref().map(|it| it.served.since.primary);
+        self.settings.peer_is_remote
+            && former_primary == Some(self.settings.me)
+            && self.was_quiet(now)
+            && is_remote_reconciliation(request, arrival)
+    }
+
     /// Executes a session's request, and counts it.
     fn serve(
         &mut self,
         now: Now,
-        mut pending: PendingRequest<T>,
+        pending: PendingRequest<T>,
         arrival: Arrival<Now>,
         effects: &mut Vec<Effect<T>>,
     ) {
@@ -325,7 +337,9 @@ impl<T> Core<T> {
         if is_heard && arrival.is_remote {
             solo.note_remote_contact(now);
         }
-        solo.served.has_renewed_locks |= has_locks(&mut pending.request, &primary.machine);
+        if !solo.served.has_renewed_locks {
+            solo.served.has_renewed_locks = has_locks(&pending.request, &primary.machine);
+        }
         let before = self.progress();
         self.execute(now, pending, effects);
         self.note_served(arrival, self.progress() != before);

@@ -22,12 +22,18 @@ impl<T> Core<T> {
         self.send_probe(probe, Duration::ZERO, effects);
     }
 
-    pub(super) fn send_probe(&self, probe: ProbeId, pause: Duration, effects: &mut Vec<Effect<T>>) {
+    pub(super) fn send_probe(
+        &mut self,
+        probe: ProbeId,
+        pause: Duration,
+        effects: &mut Vec<Effect<T>>,
+    ) {
         effects.push(Effect::Probe {
             probe,
             pause,
             prober: self.peer_info(),
         });
+        self.dial_during(probe, pause, effects);
     }
 
     pub(super) fn probe_if_due(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {

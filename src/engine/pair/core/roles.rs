@@ -4,6 +4,8 @@
 //! `docs/protocol.md` has the diagram. The join of a backup ends a state transfer, and is in
 //! `forward.rs`.
 
+use std::time::Duration;
+
 use super::backup::{Backup, Starting};
 use super::pending_answers::PendingAnswers;
 use super::primary::{Primary, ReplicationMode};
@@ -38,14 +40,15 @@ impl<T> Core<T> {
             return self.step_down(now, StepDownReason::Unconfirmed(cause), effects);
         }
         if let Some(view) = self.peer_state().view() {
-            self.suspect_isolation(now, view, cause);
+            self.begin_solo_record(view, cause);
+            self.suspect_isolation(now, cause);
         }
         match &self.role {
             Role::Starting(_) | Role::Retired(_) => {}
             Role::Primary(_) => self.go_standalone(now, cause, effects),
             Role::Backup(_) => self.take_over(now, cause, effects),
         }
-        if self.solo.is_some() {
+        if self.has_left_silent_peer() {
             self.probe(now, effects);
         }
     }
@@ -274,6 +277,7 @@ impl<T> Core<T> {
         effects.push(Effect::Event(Event::Dismissing { view, stalled }));
         let probe = self.detector.begin_probe(now);
         effects.push(Effect::Dismiss { probe, view });
+        self.dial_during(probe, Duration::ZERO, effects);
     }
 
     /// [M12] Steps down at the request of the primary of `view`.

@@ -1,24 +1,25 @@
 //! Decides which state survives when both servers have continued alone (rule M13).
 //!
 //! The order of their views says nothing about clients: a backup whose host was unplugged has the
-//! higher view, and an old state. So each server counts the requests that it has served, and probes
-//! carry the count. If the server with the lower view has served more, it makes a higher view.
+//! higher view, and an old state. So each server records what it has served, and probes carry that
+//! record. [`rank`] compares the two. If the winner has the lower view, it makes a higher one.
 //!
-//! Counts may be stale, so they never make a server drop its state. Only a higher view does that,
+//! Records may be stale, so they never make a server drop its state. Only a higher view does that,
 //! and two views cannot each be higher than the other.
 
 use std::time::Duration;
 
 #[cfg(test)]
 use super::tests::Names;
-use super::{Core, Effect, Event, Now, Role};
-use crate::engine::pair::protocol::{PeerInfo, Served};
+use super::{Core, Effect, Event, FailureCause, Now, Role};
+use crate::engine::pair::protocol::{PeerInfo, SERVED_VERSION, Served};
 use crate::types::{ServerId, View};
 
-/// What a server has done since its peer fell silent.
+/// What a server has done since it lost its peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct SoloRecord {
     pub(super) served: Served,
+    cause: FailureCause,
     /// A request that arrived later was not merely in flight when the peer fell silent.
     pub(super) silent_since: Now,
     /// When the newest HTTP request arrived that was counted.
@@ -30,12 +31,12 @@ pub(super) struct SoloRecord {
     /// Whether this server has made a view above that of a peer which had served too. It does so
     /// only once, or two servers under equal loads could overtake each other for ever.
     has_overtaken: bool,
-    /// Whether the peer has just reported that it served more. This server then refuses clients.
+    /// Whether the peer has just reported a better claim. This server then refuses clients.
     pub(super) yields: bool,
 }
 
 impl SoloRecord {
-    pub(super) const fn new(since: View, silent_since: Now) -> Self {
+    const fn new(since: View, cause: FailureCause, silent_since: Now) -> Self {
         Self {
             served: Served {
                 since,
@@ -46,6 +47,7 @@ impl SoloRecord {
                 has_renewed_locks: false,
                 is_reachable: false,
             },
+            cause,
             silent_since,
             last_http_request: None,
             first_remote_contact: None,
@@ -131,6 +133,27 @@ fn view_above(theirs: View, me: ServerId) -> View {
 }
 
 impl<T> Core<T> {
+    /// Whether the peer has the rules M13 to M15. Beside an older one, the higher view wins anyway.
+    pub(super) fn peer_compares_service(&self) -> bool {
+        let peer = self.settings.peer_version;
+        peer.is_none_or(|it| it.version >= SERVED_VERSION)
+    }
+
+    /// Begins the record, if this server is about to leave `view` and its peer may be running. A
+    /// refusal by another host can come from a firewall.
+    pub(super) fn begin_solo_record(&mut self, view: View, cause: FailureCause) {
+        let may_be_firewall = cause == FailureCause::Refused && self.settings.peer_is_remote;
+        if (cause == FailureCause::Silent || may_be_firewall) && self.peer_compares_service() {
+            self.solo = Some(SoloRecord::new(view, cause, self.detector.silent_since()));
+        }
+    }
+
+    /// Whether this server is alone because its peer fell silent. It then probes without a pause.
+    pub(super) fn has_left_silent_peer(&self) -> bool {
+        let solo = self.solo.as_ref();
+        solo.is_some_and(|it| it.cause == FailureCause::Silent)
+    }
+
     /// [M13] Compares what both servers have served, and makes a higher view if this one wins.
     pub(super) fn compare_service(
         &mut self,

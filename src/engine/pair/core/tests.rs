@@ -1,5 +1,6 @@
 //! Tests of the core, one step at a time.
 
+mod connectivity;
 mod cut;
 mod edges;
 mod explore;

@@ -105,7 +105,7 @@ impl<T> Core<T> {
         if self.detector.probe_is_over(now) {
             self.stop_yielding();
             self.detector.back_off(now);
-            if self.solo.is_some() {
+            if self.has_left_silent_peer() {
                 self.detector.reset_backoff(now);
             }
         }
@@ -120,8 +120,12 @@ impl<T> Core<T> {
     fn monitor_peer(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
         let cut = !self.has_stream();
         if self.detector.probe_is_over(now) {
+            let is_conclusive = self.judge_silence(now);
             // Traffic on the stream proves that the peer lives, even if the probe got no answer.
             if cut || self.detector.stream_is_silent(now) {
+                if !is_conclusive {
+                    return self.repeat_inconclusive_probe(now, effects);
+                }
                 // [M14] The request may have come because this server's network is back.
                 if let Some(probe) = self.detector.begin_last_probe(now) {
                     return self.send_probe(probe, Duration::ZERO, effects);

@@ -7,6 +7,7 @@ use rustix::io::Errno;
 
 use super::*;
 use crate::config::Limits;
+use crate::engine::IsolationAddresses;
 use crate::rpc::RunId;
 use crate::transport::{Addr, Listener, Network, Servers, Stream};
 use crate::types::{OpNumber, ServerId, View};
@@ -91,6 +92,7 @@ async fn probed(
         small_segments: false,
         versions: Arc::default(),
         round_trip: Arc::default(),
+        isolation_addresses: IsolationAddresses::none(),
     };
     let start = Instant::now();
     let result = timeout(PEER_TIMEOUT * 100, ask(&peer, ProbeRequest::Probe(prober))).await;

@@ -131,10 +131,10 @@ impl<T> Leadership<T> {
         machine: &Machine,
         settings: &Settings,
         to: T,
-        mut request: Request,
+        request: Request,
         effects: &mut Vec<Effect<T>>,
     ) {
-        let call = CallKey::of(&mut request);
+        let call = CallKey::of(&request);
         if let Some(retries) = call.and_then(|call| self.retries.of(call)) {
             return retries.push((to, request));
         }

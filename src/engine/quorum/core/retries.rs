@@ -26,7 +26,7 @@ pub(super) enum CallKey {
 }
 
 impl CallKey {
-    pub(super) fn of(request: &mut Request) -> Option<Self> {
+    pub(super) fn of(request: &Request) -> Option<Self> {
         if let Request::OpenSession { client, terms } = request {
             let clerk = *client;
             let has_lease = terms.is_some();

@@ -9,9 +9,9 @@ use crate::engine::pair::core::{Core, Effect, Role};
 use crate::engine::{Arrival, Now, Via};
 use crate::service::Refusal;
 
-/// How often Linux repeats an ARP request. When a cable is plugged in again, a client can get
-/// through that much sooner than a probe.
-const ARP_INTERVAL: Duration = Duration::from_secs(1);
+/// How often Linux repeats an ARP request: each second, by a timer that can be 64 ms late. When a
+/// cable is plugged in again, a client can get through that much sooner than a probe.
+const ARP_INTERVAL: Duration = Duration::from_millis(1_070);
 
 /// A check in progress.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,18 +38,18 @@ impl<T> Core<T> {
     pub(super) fn hold(
         &mut self,
         now: Now,
-        mut pending: PendingRequest<T>,
+        pending: PendingRequest<T>,
         arrival: Arrival<Now>,
         effects: &mut Vec<Effect<T>>,
     ) {
         // The request has come in time, so its lease must not end during the delay.
         if let Role::Primary(primary) = &mut self.role
-            && let Some(session) = session_of(&mut pending.request)
-            && let Some(client) = pending.request.client_mut()
+            && let Some(session) = session_of(&pending.request)
+            && let Some(client) = pending.request.client()
         {
             let _ = primary
                 .leader
-                .note_seen(now, &primary.machine, *client, session);
+                .note_seen(now, &primary.machine, client, session);
         }
         match self.isolation.as_mut().and_then(|it| it.check.as_mut()) {
             Some(check) => check.held.push((pending, arrival)),
@@ -90,20 +90,24 @@ impl<T> Core<T> {
         }
     }
 
+    /// Whether the clients of a survivor would have made a contact by now.
+    pub(super) fn was_quiet(&self, now: Now) -> bool {
+        self.isolation.as_ref().is_some_and(|it| match it.contact {
+            None => now.since(it.failed_over) >= self.detector.check_time(),
+            // A refused client may try the silent server before it repeats its request here.
+            Some(Contact::Incoming) => now.since(it.failed_over) >= self.settings.peer_timeout,
+            Some(Contact::TwoWay | Contact::PeerHost) => false,
+        })
+    }
+
     /// Only the check after a quiet failover is long. In a busy one, clients have waited already.
     fn check_length(&self, now: Now) -> Duration {
         let short = self.detector.probe_time();
         let long = self.detector.check_time();
-        let was_quiet = self.isolation.as_ref().is_some_and(|it| match it.contact {
-            None => now.since(it.failed_over) >= long,
-            // A refused client may try the silent server before it repeats its request here.
-            Some(Contact::Incoming) => now.since(it.failed_over) >= self.settings.peer_timeout,
-            Some(Contact::TwoWay | Contact::PeerHost) => false,
-        });
-        if !was_quiet {
+        if !self.was_quiet(now) {
             short
         } else if self.settings.peer_is_remote {
-            long.max(ARP_INTERVAL.min(self.settings.peer_timeout) + short)
+            long.max(ARP_INTERVAL + short)
         } else {
             long
         }

@@ -8,7 +8,7 @@ use crate::types::{Seq, SessionId, Token, View};
 
 /// Whether the request may come from a client that only reads. Each clerk has a session without a
 /// lease, which holds nothing, and which it replaces if the servers do not know it.
-pub(super) fn is_read(request: &mut Request, machine: &Machine) -> bool {
+pub(super) fn is_read(request: &Request, machine: &Machine) -> bool {
     match request {
         Request::OpenSession { terms, .. } => terms.is_none(),
         Request::KeepAlive { client, session } | Request::CloseSession { client, session } => {
@@ -16,13 +16,13 @@ pub(super) fn is_read(request: &mut Request, machine: &Machine) -> bool {
             info.is_some_and(|it| it.client.is_same(*client) && it.lease.is_none())
         }
         Request::RaiseTokens { .. } => false,
-        _ => request.client_mut().is_none(),
+        _ => request.client().is_none(),
     }
 }
 
 /// Whether the request tells its client of no new lock, however late its answer arrives. A session
 /// that was closed here alone ends at the peer when it expires.
-pub(super) fn may_answer_late(request: &mut Request, machine: &Machine) -> bool {
+pub(super) fn may_answer_late(request: &Request, machine: &Machine) -> bool {
     match request {
         Request::KeepAlive { .. }
         | Request::Poll { .. }
@@ -80,6 +80,13 @@ pub(super) fn is_renewal(
     info.is_some_and(|it| it.client.is_same(client))
 }
 
+/// Whether a clerk on another host compares its guards with this server's state. It would give up
+/// those that the peer has granted. A ticket sends the same request, but has no other way to renew.
+pub(super) fn is_remote_reconciliation(request: &Request, arrival: Arrival<Now>) -> bool {
+    let is_from_clerk = arrival.http_request.is_none() && !arrival.is_for_ticket;
+    matches!(request, Request::Holdings { .. }) && is_from_clerk && arrival.is_remote
+}
+
 fn lists_token_above(limit: Token, machine: &Machine, session: SessionId, from: Seq) -> bool {
     let page = machine.holdings(session, from, MAX_HOLDINGS);
     let mut states = page.holdings.iter().map(|it| it.state);
@@ -87,11 +94,11 @@ fn lists_token_above(limit: Token, machine: &Machine, session: SessionId, from: 
 }
 
 /// Whether the request's session holds a lock or waits for one.
-pub(super) fn has_locks(request: &mut Request, machine: &Machine) -> bool {
+pub(super) fn has_locks(request: &Request, machine: &Machine) -> bool {
     session_of(request).is_some_and(|it| machine.queue_entries_of(it) > 0)
 }
 
-pub(super) fn session_of(request: &mut Request) -> Option<SessionId> {
+pub(super) fn session_of(request: &Request) -> Option<SessionId> {
     match *request {
         Request::KeepAlive { session, .. }
         | Request::Poll { session, .. }

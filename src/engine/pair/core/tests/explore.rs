@@ -73,7 +73,7 @@ fn every_state_of_two_locks_that_are_granted_at_once_is_safe() {
 fn every_state_of_the_requested_scopes_is_safe() {
     const USUAL: &str = "forming halt end reset stop-primary stop-backup close-session owned-halt \
                          owned-lease queue permits shared shared-comer broken retained crosswise \
-                         unplug-primary unplug-backup";
+                         unplug-primary unplug-backup cut-off-primary cut-off-backup";
     let names = std::env::var("EXPLORE").unwrap_or_else(|_| USUAL.to_owned());
     // The scope named `quorum` belongs to the exploration of the Raft engine.
     let scopes = names.split_whitespace().filter(|name| *name != "quorum");

@@ -4,19 +4,19 @@ use std::time::Duration;
 
 use super::sessions::{LEASE, TestSession, granted};
 use super::unplugged::{
-    LONG_CHECK, NO, SHORT_CHECK, YES, delay, from_afar, grants, is_probe, reports_loss,
+    ARP_WAIT, LONG_CHECK, NO, SHORT_CHECK, YES, delay, from_afar, grants, is_probe, reports_loss,
     run_until_alone,
 };
-use super::world::{PEER_TIMEOUT, World};
+use super::world::{Message, PEER_TIMEOUT, World};
 use super::{A, B};
-use crate::engine::pair::core::Input;
+use crate::engine::pair::core::{Input, ProbeResult};
 use crate::engine::{Arrival, Now};
 use crate::service::{Answer, Refusal, Request, Revision};
 use crate::types::{ServerId, View};
 
 const NOT_READY: Result<Answer, Refusal> = Err(Refusal::NotReady);
 
-fn on_two_hosts() -> World {
+pub(super) fn on_two_hosts() -> World {
     let mut world = World::new().whole();
     for server in [A, B] {
         world.core_mut(server).settings.peer_is_remote = true;
@@ -112,7 +112,7 @@ fn m13_a_server_that_was_heard_beats_one_that_only_received() {
 fn m14_one_client_that_has_heard_the_server_ends_the_refusals_for_all() {
     for (pause, check) in [
         (PEER_TIMEOUT / 2, SHORT_CHECK),
-        (PEER_TIMEOUT, PEER_TIMEOUT + SHORT_CHECK),
+        (PEER_TIMEOUT, ARP_WAIT + SHORT_CHECK),
     ] {
         let mut world = on_two_hosts();
         let [mut first, mut second] = [1, 2].map(|id| world.open_session(A, id));
@@ -264,7 +264,7 @@ fn m14_a_check_that_has_met_the_winner_does_not_end_the_refusals() {
     world.cut();
     assert_eq!(ask_heard(&mut world, A, holder.lock("x")).0, YES);
     let held = world.ask_with(B, rival.lock("x"), from_afar(&world));
-    world.run(PEER_TIMEOUT + SHORT_CHECK / 2);
+    world.run(ARP_WAIT + SHORT_CHECK / 2);
     // One probe of the winner gets through, and the link fails again.
     let now = Now(world.now);
     let winner = world.core(A).peer_info();
@@ -287,4 +287,79 @@ fn m14_the_check_of_a_renewal_begins_again_after_a_pause() {
     world.wake(B);
     world.input(B, Input::Wake);
     assert_eq!(wait_for_reply(&mut world, renewal).1, SHORT_CHECK);
+}
+
+#[test]
+fn m14_a_remote_clerk_reconciles_after_the_check_but_a_ticket_renews_before_it() {
+    for (is_for_ticket, is_remote, waits) in [
+        (false, true, true),
+        (true, true, false),
+        (false, false, false),
+    ] {
+        let mut world = on_two_hosts();
+        let session = TestSession::open(&mut world, A, 1);
+        world.cut();
+        let arrival = Arrival {
+            is_remote,
+            is_for_ticket,
+            ..from_afar(&world)
+        };
+        let holdings = world.ask_with(A, session.holdings(0), arrival);
+        let (answer, waited) = wait_for_reply(&mut world, holdings);
+        answer.expect("the session is known");
+        assert_eq!(waited > ARP_WAIT, waits, "{arrival:?}");
+    }
+}
+
+#[test]
+fn m13_the_server_that_served_wins_after_a_firewall_has_rejected_the_probes() {
+    for survivor in [A, B] {
+        let mut world = on_two_hosts();
+        let mut client = world.open_session(A, 1);
+        world.run_but(PEER_TIMEOUT / 4, |_| true);
+        for envelope in world.take(|_| true) {
+            if let Message::Probe { probe, .. } = envelope.message {
+                let result = ProbeResult::Refused;
+                world.input(envelope.from, Input::Probed { probe, result });
+            }
+        }
+        let call = world.ask(survivor, client.lock("x"));
+        assert_eq!(world.reply_to(call), Some(YES), "nothing waits");
+        world.heal();
+        world.assert_whole(survivor);
+        assert!(world.is_held(survivor, "x"));
+    }
+}
+
+#[test]
+fn a_peer_that_has_crashed_is_probed_as_seldom_on_another_host_as_on_this_one() {
+    let [near, far] = [World::new().whole(), on_two_hosts()].map(|mut world| {
+        world.halt(A);
+        run_until_alone(&mut world, B);
+        world.run_but(PEER_TIMEOUT * 20, |_| true);
+        world.take(|it| it.to == B).len()
+    });
+    assert!(near > 0);
+    assert_eq!(near, far);
+}
+
+#[test]
+fn m15_a_reconciliation_is_refused_only_if_it_comes_late_to_a_former_primary() {
+    for (server, pause, expected) in [
+        (A, LONG_CHECK / 2, Ok(())),
+        (A, LONG_CHECK, Err(Refusal::NotReady)),
+        (B, LONG_CHECK, Ok(())),
+    ] {
+        let mut world = on_two_hosts();
+        let session = TestSession::open(&mut world, A, 1);
+        world.stop(server.peer());
+        run_until_alone(&mut world, server);
+        world.run(pause);
+        let on_old_connection = Arrival {
+            is_remote: true,
+            ..Arrival::UNKNOWN
+        };
+        let holdings = world.ask_with(server, session.holdings(0), on_old_connection);
+        assert_eq!(wait_for_reply(&mut world, holdings).0.map(drop), expected);
+    }
 }

@@ -14,7 +14,8 @@ use crate::types::{Seq, ServerId, View};
 
 pub(super) const LONG_CHECK: Duration = PEER_TIMEOUT.checked_div(4).expect("not by zero");
 pub(super) const SHORT_CHECK: Duration = PEER_TIMEOUT.checked_div(32).expect("not by zero");
-const INSTANT: Duration = Duration::from_millis(1);
+pub(super) const ARP_WAIT: Duration = Duration::from_millis(1_070);
+pub(super) const INSTANT: Duration = Duration::from_millis(1);
 
 pub(super) const YES: Result<Answer, Refusal> = Ok(Answer::Call(true));
 pub(super) const NO: Result<Answer, Refusal> = Ok(Answer::Call(false));
@@ -69,7 +70,7 @@ fn http_request(world: &World) -> Arrival<Now> {
     Arrival {
         last_heard: Some(Now(world.now)),
         http_request: Some(Now(world.now)),
-        is_remote: false,
+        ..Arrival::UNKNOWN
     }
 }
 
@@ -84,8 +85,8 @@ fn http_from_afar(world: &World) -> Arrival<Now> {
 pub(super) fn from_afar(world: &World) -> Arrival<Now> {
     Arrival {
         last_heard: Some(Now(world.now)),
-        http_request: None,
         is_remote: true,
+        ..Arrival::UNKNOWN
     }
 }
 
@@ -489,7 +490,7 @@ fn m14_a_new_connection_or_a_poll_in_the_new_view_ends_the_checks() {
         } else {
             world.ask_with(B, grants(&session), http_from_afar(&world));
         }
-        world.run(PEER_TIMEOUT + SHORT_CHECK);
+        world.run(ARP_WAIT + SHORT_CHECK);
         assert_eq!(delay(&mut world, B, session.acquire("x")), Duration::ZERO);
     }
 }
@@ -524,7 +525,7 @@ fn m14_the_first_check_outlasts_arp_but_lets_renewals_pass() {
     assert!(matches!(world.reply_to(renewal), Some(Ok(_))));
     assert_eq!(world.reply_to(confirmation), None);
     let rest = delay(&mut world, B, holder.acquire("x"));
-    assert_eq!(rest + SHORT_CHECK, PEER_TIMEOUT);
+    assert_eq!(rest + SHORT_CHECK, ARP_WAIT);
     assert!(matches!(world.reply_to(confirmation), Some(Ok(_))));
 }
 

@@ -103,6 +103,8 @@ pub(super) struct World {
     pub(super) now: Duration,
     hosts: [Host; 2],
     conns: Vec<Conn>,
+    /// For each server, the last probe with dials to its isolation addresses, and when it began.
+    pub(super) dials: [Option<(ProbeId, Duration)>; 2],
     pub(super) wire: VecDeque<Envelope>,
     pub(super) replies: BTreeMap<u32, Result<Answer, Refusal>>,
     next_token: u32,
@@ -118,6 +120,7 @@ impl World {
             now: Duration::ZERO,
             hosts: [Host::default(), Host::default()],
             conns: Vec::new(),
+            dials: [None; 2],
             wire: VecDeque::new(),
             replies: BTreeMap::new(),
             next_token: 0,
@@ -366,6 +369,9 @@ impl World {
                     let result = None;
                     self.push(me, me.peer(), 0, Message::RelayResult { relay, result });
                 }
+            }
+            Effect::DialIsolationAddresses { probe, pause } => {
+                self.dials[me.index()] = Some((probe, self.now + pause));
             }
             Effect::AbandonRelays => {}
             Effect::Event(event) => self.hosts[me.index()].events.push(event),

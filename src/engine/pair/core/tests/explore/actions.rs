@@ -2,7 +2,7 @@
 
 use super::super::{A, B};
 use super::clients::{LOCKS, Step, name_of};
-use super::cores::{Cores, Inspect as _, Late};
+use super::cores::{Cores, Inspect as _, Late, Link};
 use super::scope::Scope;
 use super::world::World;
 use crate::types::{ServerId, Token};
@@ -19,7 +19,7 @@ pub(super) enum Action {
     Wake(ServerId),
     Beat(ServerId),
     Quiet(ServerId),
-    Timeout(ServerId),
+    Timeout(ServerId, Link),
     /// The lease of a client's session ends at a server. The client has finished all its steps.
     Fade(u8, ServerId),
     /// The same, although the client has steps left.
@@ -182,8 +182,11 @@ impl World {
             actions.push(Action::Quiet(server));
         }
         // A message in flight arrives long before any timeout; only silence causes one.
-        if self.unplugged.is_some() || peer_is_stopped && !self.hears_something(server) {
-            actions.push(Action::Timeout(server));
+        if self.unplugged == Some(server) && scope.has_isolation_address {
+            let links = [Link::Down, Link::Failing, Link::Returning];
+            actions.extend(links.map(|link| Action::Timeout(server, link)));
+        } else if self.unplugged.is_some() || peer_is_stopped && !self.hears_something(server) {
+            actions.push(Action::Timeout(server, Link::Up));
         }
     }
 
@@ -280,7 +283,9 @@ impl World {
     pub(super) fn asks(&self, scope: &Scope, actions: &mut Vec<Action>) {
         for (client, state) in (0..).zip(&self.clients) {
             for server in scope.asked.iter().copied() {
-                if state.is_finished() || self.is_halted(server) || self.unplugged == Some(server) {
+                // With an isolation address, clients may run on the unplugged host.
+                let is_away = self.unplugged == Some(server) && !scope.has_isolation_address;
+                if state.is_finished() || self.is_halted(server) || is_away {
                     continue;
                 }
                 let step = scope.clients[usize::from(client)][usize::from(state.done)];

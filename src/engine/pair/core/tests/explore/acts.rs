@@ -45,11 +45,11 @@ impl World {
             Action::Wake(server) => self.input(server, Input::Wake, None, context)?,
             Action::Beat(server) => self.drive(server, Drive::Beat, None, context)?,
             Action::Quiet(server) => self.drive(server, Drive::Quiet, None, context)?,
-            Action::Timeout(server) => {
+            Action::Timeout(server, link) => {
                 if self.unplugged.is_none() {
                     self.host_mut(server.peer()).stopped = Some(Late::Long);
                 }
-                self.drive(server, Drive::Timeout, None, context)?;
+                self.drive(server, Drive::Timeout(link), None, context)?;
             }
             Action::Fade(client, server) => self.end_now(client, server, context)?,
             Action::Expire(client, server) => {
@@ -299,7 +299,9 @@ impl World {
     }
 
     pub(super) fn restart(&mut self, server: ServerId, context: &mut Context) -> Outcome {
-        let core = context.cores.start(server);
+        let core = context
+            .cores
+            .start(server, context.scope.has_isolation_address);
         self.host_mut(server).core = Some(core);
         self.input(server, Input::Wake, None, context)
     }

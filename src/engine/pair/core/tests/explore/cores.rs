@@ -13,7 +13,8 @@ use super::names::InUse;
 use super::network::PeerRequest;
 use crate::config::{Limits, Timing};
 use crate::engine::pair::core::{
-    Core, Effect, Event, FrameNumber, InStream, Input, Now, Reply, Role, Settings,
+    Core, DIAL_ROUNDS, Effect, Event, FrameNumber, InStream, Input, Now, ProbeId, Reply, Role,
+    Settings,
 };
 use crate::engine::pair::protocol::{Frame, FrameAnswer, PeerInfo};
 use crate::service::{Answer, Refusal, Request, Revision, ServerStatus};
@@ -74,6 +75,28 @@ pub(super) enum Late {
     Long,
 }
 
+/// A server's own link while its peer is silent, as its isolation address shows it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Link {
+    Up,
+    Down,
+    /// It fails after the first round of dials.
+    Failing,
+    /// It returns after the first round of dials, but ARP does not find the peer yet.
+    Returning,
+}
+
+impl Link {
+    const fn answers(self, is_first_round: bool) -> bool {
+        match self {
+            Self::Up => true,
+            Self::Down => false,
+            Self::Failing => is_first_round,
+            Self::Returning => !is_first_round,
+        }
+    }
+}
+
 /// The input of a server, or the time that passes for it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) enum Drive {
@@ -83,7 +106,7 @@ pub(super) enum Drive {
     /// Enough time passes to probe a quiet peer.
     Quiet,
     /// More than a `peer_timeout` of silence passes, or as much as has an effect.
-    Timeout,
+    Timeout(Link),
     /// The frame in flight was not acknowledged for a `peer_timeout`. No time passes; the same
     /// holds for the variants below.
     Overdue,
@@ -139,14 +162,17 @@ impl Cores {
     }
 
     /// Returns a server that has just started.
-    pub(super) fn start(&mut self, me: ServerId) -> CoreId {
+    pub(super) fn start(&mut self, me: ServerId, has_isolation_address: bool) -> CoreId {
         let timing = Timing {
             peer_timeout: PEER_TIMEOUT,
             feed_timeout: FEED_TIMEOUT,
             session_time_to_live: Duration::from_hours(1_000_000),
             ..Timing::default()
         };
-        let settings = Settings::new(me, false, timing, Limits::default(), 0);
+        let settings = Settings {
+            has_isolation_address,
+            ..Settings::new(me, false, timing, Limits::default(), 0)
+        };
         let mut core = Core::new(settings, NOW);
         InUse::of(&mut core).rename(&mut core, NOW);
         self.keep(core)
@@ -227,7 +253,9 @@ fn drive_core(
             _ => {}
         }
     }
+    let mut dials = Dials::during(&drive);
     let mut step = |now: Now, input| {
+        dials.answer(core);
         let running = u64::try_from(now.0.as_micros()).expect("not long");
         core.settings.started_at = base.0 - running;
         core.step(now, input, effects);
@@ -262,7 +290,7 @@ fn drive_core(
             step(now, Input::Wake);
             now
         }
-        Drive::Timeout => {
+        Drive::Timeout(_) => {
             let mut now = NOW;
             let mut wake = NOW.after(TICK);
             while now < NOW.after(PEER_TIMEOUT * 9 / 4) {
@@ -274,6 +302,35 @@ fn drive_core(
                 wake = next;
             }
             now
+        }
+    }
+}
+
+/// Answers the dials to the isolation address during a timeout.
+struct Dials {
+    link: Link,
+    first_probe: Option<ProbeId>,
+}
+
+impl Dials {
+    const fn during(drive: &Drive) -> Self {
+        let link = match drive {
+            Drive::Timeout(link) => *link,
+            _ => Link::Down,
+        };
+        Self {
+            link,
+            first_probe: None,
+        }
+    }
+
+    fn answer(&mut self, core: &mut Servant) {
+        let Some((probe, begun)) = core.detector.current_probe() else {
+            return;
+        };
+        let is_first = *self.first_probe.get_or_insert(probe) == probe;
+        for round in (0..DIAL_ROUNDS).filter(|it| self.link.answers(is_first && *it == 0)) {
+            core.dial_answered(begun, probe, round);
         }
     }
 }
@@ -311,7 +368,7 @@ fn named_effect(effect: Effect<Caller>, names: &InUse, core: &Servant) -> Option
             let (_, caller) = core.relays.callers().find(|(id, _)| *id == relay)?;
             NamedEffect::Relay(*caller, Rc::new(request))
         }
-        Effect::AbandonRelays => return None,
+        Effect::AbandonRelays | Effect::DialIsolationAddresses { .. } => return None,
         Effect::Event(event) => NamedEffect::Event(event),
     })
 }

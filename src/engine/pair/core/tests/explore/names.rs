@@ -36,6 +36,7 @@ fn show(core: &mut Servant, names: &mut impl Names) {
     let peer_timeout = core.settings.peer_timeout;
     let feed_timeout = core.settings.feed_timeout;
     core.detector.canonicalize(names);
+    core.connectivity.canonicalize(names);
     core.minimum_stream.canonicalize(names);
     core.relays.canonicalize(names);
     if let Some(solo) = &mut core.solo {

@@ -32,6 +32,8 @@ pub(super) struct Scope {
     pub(super) ending: &'static [ServerId],
     /// The server whose network may go away.
     pub(super) unplugging: Option<ServerId>,
+    /// Whether both servers have an isolation address.
+    pub(super) has_isolation_address: bool,
     /// The servers that clients ask.
     pub(super) asked: &'static [ServerId],
     /// Whether a client that one server has answered still waits for the other.
@@ -75,6 +77,7 @@ const QUIET: Scope = Scope {
     stopping: &[A, B],
     ending: &[A, B],
     unplugging: None,
+    has_isolation_address: false,
     asked: &[A, B],
     hears_all: false,
     idle_probes: false,
@@ -345,6 +348,17 @@ pub(super) const SCOPES: &[Scope] = &[
         },
         ending: &[B],
         asked: &[A],
+        ..unplugged(B, 1)
+    },
+    // In these scopes, the servers have an isolation address, and clients on both hosts.
+    Scope {
+        name: "cut-off-primary",
+        has_isolation_address: true,
+        ..unplugged(A, 1)
+    },
+    Scope {
+        name: "cut-off-backup",
+        has_isolation_address: true,
         ..unplugged(B, 1)
     },
     // In these scopes, a server is asked to stop.

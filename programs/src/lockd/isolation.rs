@@ -1,0 +1,46 @@
+//! The option `--isolation-address`.
+
+use std::collections::BTreeMap;
+
+use futures::future::join_all;
+
+use super::loopback::resolve;
+use lockservice::server::{BindError, ServerConfig};
+use lockservice::transport::{Addr, AddrError};
+
+/// Why a server cannot have a value of the option.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum OptionError {
+    #[error("expected HOST:PORT of a third machine, such as a router")]
+    NotTcp,
+    #[error(transparent)]
+    Address(AddrError),
+    #[error("only a pair has an isolation address: a cluster's majority decides who is cut off")]
+    Member,
+}
+
+pub(super) fn parse_address(text: &str) -> Result<Addr, OptionError> {
+    match text.trim().parse() {
+        Ok(address @ Addr::Tcp(_)) => Ok(address),
+        Err(error @ (AddrError::BadHost(_) | AddrError::BadPort(_))) => {
+            Err(OptionError::Address(error))
+        }
+        _ => Err(OptionError::NotTcp),
+    }
+}
+
+pub(super) const fn refuse_for_member(_: &str) -> Result<Addr, OptionError> {
+    Err(OptionError::Member)
+}
+
+/// Refuses an isolation address that is another name for the host of either server.
+pub(super) async fn check_names(config: &ServerConfig) -> Result<(), BindError> {
+    if config.isolation_addresses.is_empty() {
+        return Ok(());
+    }
+    let servers = config.servers.addresses();
+    let addresses = config.isolation_addresses.iter().chain(servers);
+    let resolved = join_all(addresses.clone().map(resolve)).await;
+    let resolved: BTreeMap<_, _> = addresses.zip(resolved).collect();
+    config.check_isolation_addresses(|address| resolved[address].clone())
+}

@@ -1,0 +1,256 @@
+//! A pair with an isolation address, and with programs on the servers' own hosts.
+
+use std::thread;
+use std::time::Duration;
+
+use lockservice::service::RoleName;
+use lockservice::types::ServerId;
+use lockservice_test_support::launch::wait_for_log;
+use tokio::time::sleep;
+
+use crate::lan::{Host, Lan, wait};
+use crate::mute::{clerk_of, http_connection, read_status, send, send_acquire};
+use crate::unplugged::{
+    LOCKC, LONG_OUTAGE, SHORT_OUTAGE, acquire, hold_on, lockc, printed, release, wait_for_waiters,
+};
+
+/// The third machine, which runs nothing.
+const ROUTER: Host = Host::D;
+
+/// A closed port there.
+const ADDRESS: &str = "10.77.0.4:9";
+
+fn pair(primary: Host) -> Lan {
+    let mut lan = Lan::new();
+    start(&mut lan, Host::A);
+    start(&mut lan, Host::B);
+    lan.wait_whole();
+    if primary == Host::B {
+        lan.kill(Host::A);
+        lan.wait_alone(ServerId::B);
+        start(&mut lan, Host::A);
+        lan.wait_whole();
+    }
+    lan
+}
+
+fn start(lan: &mut Lan, host: Host) {
+    let http = format!("--http={}:5190", host.ip());
+    lan.start(
+        host,
+        &[
+            &http,
+            "--admin=127.0.0.1:5180",
+            "--isolation-address",
+            ADDRESS,
+        ],
+    );
+}
+
+fn peer(host: Host) -> Host {
+    if host == Host::A { Host::B } else { Host::A }
+}
+
+fn let_pass(lan: &Lan, time: Duration) {
+    lan.visit(Host::C, async || sleep(time).await);
+}
+
+fn admin(lan: &Lan, host: Host, path: &str) -> String {
+    lan.on(
+        host,
+        "curl",
+        &["-s", &format!("http://127.0.0.1:5180/{path}")],
+    )
+}
+
+pub(crate) fn standby_on_the_first_host() {
+    standby_stays_idle(Host::A, |lan, is_up| lan.set_carrier(Host::A, is_up));
+}
+
+pub(crate) fn standby_on_the_second_host() {
+    standby_stays_idle(Host::B, |lan, is_up| lan.set_carrier(Host::B, is_up));
+}
+
+pub(crate) fn standby_on_a_mute_host() {
+    standby_stays_idle(Host::A, |lan, is_up| {
+        for host in [Host::B, Host::C, ROUTER] {
+            lan.filter(host, if is_up { "" } else { "ip saddr 10.77.0.1 drop" });
+        }
+    });
+}
+
+/// The server on the standby's `host` is the primary in one outage, and the backup in the next.
+fn standby_stays_idle(host: Host, set_link: impl Fn(&Lan, bool)) {
+    let lan = pair(host);
+    for _ in 0..2 {
+        let worker = hold_on(&lan, peer(host), "contended");
+        let run = [
+            "--servers=a:5100,b:5100",
+            "--timeout=90s",
+            "run",
+            "--lease=6",
+            "contended",
+        ];
+        let mut standby = lan.spawn(host, LOCKC, &[&run[..], &["--", "echo", "ran"]].concat());
+        wait_for_waiters(&lan, 1);
+        set_link(&lan, false);
+        let_pass(&lan, LONG_OUTAGE);
+        set_link(&lan, true);
+        lan.wait_whole();
+        let ended = standby.try_wait().expect("it is our child");
+        assert_eq!(ended, None, "the standby has not waited");
+        release(worker);
+        assert_eq!(printed(standby), "ran\n");
+    }
+}
+
+/// The cable returns at about the time of the failover, and ARP delays the probes beyond it.
+pub(crate) fn brief_outages() {
+    let lan = &pair(Host::A);
+    let hosts = [Host::A, Host::B, Host::B, Host::A, Host::A];
+    for (millis, host) in (1_150..).step_by(50).zip(hosts) {
+        let name = millis.to_string();
+        lan.set_carrier(host, false);
+        let granted = thread::scope(|scope| {
+            let lock = async |at| clerk_of(at).await.lock(&name).await.expect("an answer");
+            let rivals = [Host::A, Host::B]
+                .map(|at| scope.spawn(move || lan.visit(at, async || lock(at).await)));
+            let_pass(lan, Duration::from_millis(millis));
+            lan.set_carrier(host, true);
+            rivals.map(|it| it.join().expect("it is answered"))
+        });
+        assert_ne!(granted[0], granted[1], "{host:?} was away for {millis} ms");
+        lan.wait_whole();
+    }
+}
+
+/// No request reaches the survivor during the failover, and none comes on a new connection.
+pub(crate) fn survivor() {
+    for dead in [Host::A, Host::B] {
+        let lan = pair(Host::A);
+        let survivor = peer(dead);
+        let ticket = printed(lockc(&lan, "acquire --lease=60 contended"));
+        let waiter = acquire(&lan, survivor, "60s");
+        wait_for_waiters(&lan, 1);
+        lan.visit(Host::C, async || {
+            let mut http = http_connection(survivor);
+            lan.detach(dead);
+            wait_for_log(lan.server(survivor), "standalone").await;
+            send_acquire(&mut http, survivor, "name=free&lease=60s");
+            assert_eq!(read_status(&mut http), "200");
+            let headers = format!("Host: {}\r\nLock-Session: {}", survivor.ip(), ticket.trim());
+            send(
+                &mut http,
+                &format!("DELETE /v1/sessions HTTP/1.1\r\n{headers}\r\n\r\n"),
+            );
+            assert_eq!(read_status(&mut http), "204");
+        });
+        assert_eq!(printed(waiter), "200");
+    }
+}
+
+pub(crate) fn without_the_address() {
+    let mut lan = pair(Host::A);
+    lan.detach(ROUTER);
+    lan.server(Host::A).stop();
+    lan.wait_alone(ServerId::B);
+    lan.server(Host::A).wake();
+    lan.wait_whole();
+    lan.kill(Host::B);
+    lan.wait_alone(ServerId::A);
+}
+
+pub(crate) fn all_away() {
+    let lan = pair(Host::A);
+    assert_eq!(printed(lockc(&lan, "lock flag")), "true\n");
+    lan.detach(ROUTER);
+    lan.detach(Host::A);
+    lan.visit(Host::C, async || {
+        wait_for_log(lan.server(Host::B), "this server is cut off").await;
+    });
+    let_pass(&lan, SHORT_OUTAGE);
+    assert_ne!(
+        lan.status(ServerId::B).map(|it| it.role),
+        Some(RoleName::Standalone)
+    );
+    assert!(admin(&lan, Host::B, "readyz").starts_with("not ready: backup, cut off"));
+    assert_eq!(printed(acquire(&lan, Host::B, "0s")), "503");
+    let status = printed(lockc(&lan, "status"));
+    assert!(status.contains("B is cut off"), "{status}");
+    assert!(status.contains("does NOT serve"), "{status}");
+
+    lan.attach(ROUTER);
+    lan.wait_alone(ServerId::B);
+    assert_eq!(printed(lockc(&lan, "lock flag")), "false\n");
+}
+
+pub(crate) fn silent_address() {
+    let mut lan = Lan::new();
+    lan.filter(ROUTER, "ip saddr 10.77.0.2 drop");
+    start(&mut lan, Host::A);
+    start(&mut lan, Host::B);
+    lan.wait_whole();
+    let warning = format!("the isolation address {ADDRESS} does not answer");
+    lan.visit(Host::C, async || {
+        wait_for_log(lan.server(Host::B), &warning).await;
+    });
+    for (host, value) in [(Host::A, 1), (Host::B, 0)] {
+        let sample = format!("lockd_isolation_address_up{{address=\"{ADDRESS}\"}} {value}");
+        wait(&sample, || admin(&lan, host, "metrics").contains(&sample));
+    }
+    let status = printed(lockc(&lan, "status"));
+    assert!(status.contains(&format!("At B, {warning}")), "{status}");
+    assert!(!status.contains("At A"), "{status}");
+}
+
+pub(crate) fn check() {
+    let lan = Lan::new();
+    lan.set_names(
+        Host::A,
+        "10.77.0.1 a\n10.77.0.2 b alias\n10.77.0.4 router\n",
+    );
+    lan.on(Host::A, "ip", &["addr", "add", "10.77.0.11", "dev", "eth0"]);
+    lan.filter(ROUTER, "tcp dport 7 reject with icmp port-unreachable");
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = directory.path().join("lockd.toml");
+    std::fs::write(&file, r#"isolation-address = ["c:9", "router:9"]"#).expect("written");
+    let from_file = format!("check primary --config={}", file.display());
+    let repeated = "check primary --isolation-address=router:9 --isolation-address=10.77.0.3:9";
+    for (variable, line, expected, code) in [
+        ("", repeated, "router:9 answers", 0),
+        ("", &from_file, "router:9 answers", 0),
+        (
+            "router:9, 10.77.0.9:9",
+            "check primary",
+            "10.77.0.9:9 does not answer",
+            0,
+        ),
+        ("10.77.0.11:9", "primary", "this server's own host", 2),
+        ("router:7", "check primary", "ICMP is rate-limited", 0),
+        ("alias:9", "primary", "the other server's host", 2),
+        ("10.77.0.2:9", "check primary", "the other server's host", 2),
+        (
+            "router",
+            "primary",
+            "expected HOST:PORT of a third machine",
+            2,
+        ),
+        (
+            "router:9",
+            "check member --data-dir=data",
+            "only a pair has",
+            2,
+        ),
+    ] {
+        let script = format!(
+            "LOCK_ISOLATION_ADDRESS='{variable}' timeout 60 \"$0\" {line} \
+             --servers=a:5100,b:5100 --tls=off 2>&1; echo exit $?"
+        );
+        let said = lan.on(Host::A, "sh", &["-c", &script, env!("CARGO_BIN_EXE_lockd")]);
+        assert!(said.contains(expected), "{script}: {said}");
+        assert!(
+            said.ends_with(&format!("exit {code}\n")),
+            "{script}: {said}"
+        );
+    }
+}
