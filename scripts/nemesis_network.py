@@ -2,6 +2,8 @@
 
 Each server has a network namespace, the clients share one, and a router in a further one joins
 them. Only the router filters, so a fault begins at one instant and no sender's kernel learns of it.
+The exception is a pulled cable. With `--isolation`, each host asks by ARP for each other one, as on
+a LAN, so a server that gets its carrier back can reach one host before another.
 The namespaces are mounted as HOST.net in the run's directory, and end with the caller's mounts.
 """
 
@@ -13,8 +15,10 @@ import pathlib
 import random
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from testbed import wait_until
@@ -38,6 +42,7 @@ class Network:
     addresses: dict[str, str]
     peer_timeout: float
     rng: random.Random
+    has_isolation_address: bool
 
     def on(self, host: str) -> list[str]:
         return ["nsenter", f"--net={self.place}/{host}.net"]
@@ -84,6 +89,14 @@ class Network:
             f"address add {ip}/24 dev eth0",
             f"route add default via {gateway}",
         )
+        if self.has_isolation_address:
+            self.run(host, "ip route add 10.77.0.0/16 dev eth0")
+            self.run(
+                "router",
+                "sh -e",
+                f"echo 1 >/proc/sys/net/ipv4/conf/to-{host}/proxy_arp",
+                f"echo 0 >/proc/sys/net/ipv4/neigh/to-{host}/proxy_delay",
+            )
 
     @contextlib.contextmanager
     def dropping(self, matches: list[str]) -> Iterator[None]:
@@ -99,10 +112,10 @@ class Network:
         with self.dropping(matches):
             time.sleep(self.rng.uniform(shortest, longest))
 
-    def lockc(self, only: str | None = None) -> list[str]:
+    def lockc(self, only: str | None = None, host: str = "clients") -> list[str]:
         servers = [self.addresses[only]] if only else self.addresses.values()
         options = ["--no-discovery", f"--servers={','.join(servers)}"]
-        return [*self.on("clients"), f"{self.programs}/lockc", *options]
+        return [*self.on(host), f"{self.programs}/lockc", *options]
 
     def ask(self, command: str, only: str | None = None) -> str:
         arguments = [*self.lockc(only), *command.split()]
@@ -130,17 +143,62 @@ def expect(holds: bool, otherwise: str) -> None:
 
 
 @contextlib.contextmanager
+def local_programs(network: Network, victim: str) -> Iterator[None]:
+    """Runs a worker on the healthy host, its standby on the victim's, and the same jobs on both."""
+    (healthy,) = set(network.addresses) - {victim}
+    hold = ["run", f"--lease={network.lease}", "worker", "--", "sh", "-c", "echo; exec cat"]
+    pipe = subprocess.PIPE
+    done = threading.Event()
+    with contextlib.ExitStack() as stack:
+
+        def start(host: str) -> subprocess.Popen[bytes]:
+            command = [*network.lockc(host=host), "--timeout=1m", *hold]
+            process = stack.enter_context(subprocess.Popen(command, stdin=pipe, stdout=pipe))
+            stack.callback(process.terminate)
+            return process
+
+        worker = start(healthy)
+        expect(bool(worker.stdout and worker.stdout.readline()), "a free lock was not granted")
+        standby = start(victim)
+        pool = stack.enter_context(ThreadPoolExecutor())
+        stack.callback(done.set)
+        claims = [pool.submit(claim_jobs, network, host, done) for host in network.addresses]
+        yield
+        done.set()
+        twice = claims[0].result() & claims[1].result()
+        expect(not twice, f"both hosts were granted {twice}")
+        standby.terminate()
+        expect(not standby.communicate()[0], "the standby has worked beside the worker")
+        worker.communicate()
+        expect(worker.returncode == 0, "the worker has lost its lock")
+
+
+def claim_jobs(network: Network, host: str, done: threading.Event) -> set[str]:
+    """Locks the name of each quarter second at the host's own server. Returns those that it got."""
+    claimed = set()
+    while not done.wait(0.1):
+        name = f"job/{int(time.time() * 4)}"
+        command = [*network.lockc(only=host, host=host), "--timeout=2s", "lock", name]
+        if subprocess.run(command, capture_output=True).stdout == b"true\n":
+            claimed.add(name)
+    return claimed
+
+
+@contextlib.contextmanager
 def holding(network: Network, victims: list[str]) -> Iterator[None]:
     """Holds a lock through a fault. `lockc torture` holds none for long, and may lose them."""
     run = ["run", f"--lease={network.lease}", "steady", "--", "sh", "-c", "echo; exec cat"]
     pipe = subprocess.PIPE
     with subprocess.Popen([*network.lockc(), *run], stdin=pipe, stdout=pipe) as holder:
         expect(bool(holder.stdout and holder.stdout.readline()), "a free lock was not granted")
-        yield
-        for victim in victims:
-            second = network.ask("run -n steady -- echo granted", only=victim)
-            expect(not second, f"server {victim} has granted a lock that is held")
-        network.wait_until_whole()
+        with contextlib.ExitStack() as stack:
+            if network.has_isolation_address:
+                stack.enter_context(local_programs(network, victims[0]))
+            yield
+            for victim in victims:
+                second = network.ask("run -n steady -- echo granted", only=victim)
+                expect(not second, f"server {victim} has granted a lock that is held")
+            network.wait_until_whole()
     expect(holder.returncode == 0, "a holder has lost its lock")
 
 
@@ -164,6 +222,17 @@ def unplug(network: Network, victims: list[str]) -> None:
         outage(network, directions(network, victims))
     errors = network.errors() - earlier
     expect(not errors, f"nothing was lost, but a server has logged {errors}")
+
+
+def pull(network: Network, victims: list[str]) -> None:
+    """Takes a link's carrier away: briefly, until about the failover, or for more than a lease."""
+    timeouts = network.rng.choice([(0, 3), (1, 1.5), (LEASE_TIMEOUTS + 1, LEASE_TIMEOUTS + 4)])
+    with holding(network, victims):
+        network.run("router", f"ip link set to-{victims[0]} down")
+        log(f"pulls the cable of {victims[0]}")
+        time.sleep(network.rng.uniform(*timeouts) * network.peer_timeout)
+        network.run("router", f"ip link set to-{victims[0]} up")
+        log("plugs it in")
 
 
 def one_way(network: Network, victims: list[str]) -> None:
@@ -212,7 +281,7 @@ def partition(network: Network, servers: list[str]) -> None:
     )
 
 
-FAULTS = {fault.__name__: fault for fault in [unplug, one_way, flap, loss, cut, partition]}
+FAULTS = {fault.__name__: fault for fault in [unplug, pull, one_way, flap, loss, cut, partition]}
 
 
 def main() -> None:
@@ -223,12 +292,14 @@ def main() -> None:
     parser.add_argument("--addresses", nargs="+", required=True)
     parser.add_argument("--peer-timeout", type=int, required=True, metavar="MS")
     parser.add_argument("--seed", type=int, required=True)
+    parser.add_argument("--isolation", action="store_true")
     parser.add_argument("action", choices=["create", *FAULTS])
     parser.add_argument("victims", nargs="*")
     given = parser.parse_args()
     addresses = dict(zip(given.names, given.addresses, strict=True))
     rng = random.Random(given.seed)
-    network = Network(given.place, given.bin, addresses, given.peer_timeout / 1000, rng)
+    peer_timeout = given.peer_timeout / 1000
+    network = Network(given.place, given.bin, addresses, peer_timeout, rng, given.isolation)
     try:
         if given.action == "create":
             network.create()
