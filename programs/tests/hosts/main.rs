@@ -11,6 +11,7 @@ mod lan;
 mod large;
 mod mute;
 mod names;
+mod routine;
 mod unplugged;
 mod vanished;
 
@@ -25,7 +26,15 @@ const AT_ONCE: usize = 10;
 /// The name of a test, and its function.
 type Scenario = (&'static str, fn());
 
-const SCENARIOS: [Scenario; 40] = [
+const SCENARIOS: [Scenario; 42] = [
+    (
+        "a_restart_of_both_servers_keeps_the_records_of_jobs",
+        routine::both_restart,
+    ),
+    (
+        "a_backup_takes_over_when_a_filtered_primary_is_stopped",
+        routine::filtered_port,
+    ),
     (
         "with_an_isolation_address_a_standby_on_the_unplugged_first_host_waits",
         isolation::standby_on_the_first_host,

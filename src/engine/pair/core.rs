@@ -90,6 +90,8 @@ pub(crate) struct Core<T> {
     peer_served: Option<Served>,
     /// The server was asked to stop.
     retiring: bool,
+    /// Until when a peer that has left may only be restarting.
+    peer_due: Option<Now>,
     next_stream: OutStream,
     next_frame: FrameNumber,
     /// The highest number that this server may have given to a command or a grant, in an earlier
@@ -129,6 +131,7 @@ impl<T> Core<T> {
             isolation: None,
             peer_served: None,
             retiring: false,
+            peer_due: None,
             dropped: None,
             peer_dropped: None,
             next_stream: OutStream(0),
@@ -159,6 +162,7 @@ impl<T> Core<T> {
     /// When no more input is ready, the driver calls [`Self::flush`].
     pub(crate) fn step(&mut self, now: Now, input: Input<T>, effects: &mut Vec<Effect<T>>) {
         let before = self.progress();
+        self.peer_due.take_if(|due| *due <= now);
         self.check_clock(now, effects);
         match input {
             Input::Wake => self.wake(now, effects),

@@ -50,7 +50,10 @@ impl Reporter {
             | Event::WentStandalone { .. } => {
                 self.alone.get_or_insert_default();
             }
-            Event::BackupJoined { .. } | Event::SteppedDown { .. } | Event::Retired { .. } => {
+            Event::BackupJoined { .. }
+            | Event::SteppedDown { .. }
+            | Event::Retired { .. }
+            | Event::RetiredAlone { .. } => {
                 self.alone = None;
             }
             _ => {}
@@ -142,6 +145,8 @@ fn report(event: &Event, peer: &Peer) {
         Event::SteppedDown { .. }
         | Event::Unconfirmed { .. }
         | Event::CutOff
+        | Event::RetiredAlone { .. }
+        | Event::BothRetired { .. }
         | Event::LimitsDiffer(_)
         | Event::FrameLost { .. }
         | Event::Dismissing { .. } => {
@@ -171,7 +176,9 @@ const fn role_change(event: &Event) -> Option<&'static str> {
         Event::BecameBackup { .. } => Some("joined"),
         Event::TookOver { .. } => Some("took_over"),
         Event::WentStandalone { .. } => Some("lost_backup"),
-        Event::SteppedDown { .. } | Event::Retired { .. } => Some("stepped_down"),
+        Event::SteppedDown { .. } | Event::Retired { .. } | Event::RetiredAlone { .. } => {
+            Some("stepped_down")
+        }
         _ => None,
     }
 }

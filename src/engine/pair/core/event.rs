@@ -105,6 +105,10 @@ pub(crate) enum Event {
     PeerDropped { dropped: Dropped },
     /// This server was asked to stop, and gave up its role and its state to its peer.
     Retired { view: Option<View> },
+    /// This server was asked to stop, and dropped the only copy of these locks.
+    RetiredAlone { locks: u64 },
+    /// The peer has retired at the same time, so it has not taken these locks over.
+    BothRetired { locks: u64 },
     /// A standalone primary starts to send a snapshot to the peer.
     SyncBegan { op: OpNumber },
     /// The snapshot transfer failed. The primary will try again.
@@ -193,6 +197,14 @@ fn peer_dropped(f: &mut fmt::Formatter<'_>, dropped: &Dropped) -> fmt::Result {
     )
 }
 
+fn only_copy_dropped(f: &mut fmt::Formatter<'_>, why: &str, locks: u64) -> fmt::Result {
+    write!(
+        f,
+        "shutting down with the only copy of the state, as {why}: locks and records of jobs \
+         that end now: {locks}"
+    )
+}
+
 /// Blames the size of packets only if the frame needs more than a segment that every path carries.
 fn frame_lost(f: &mut fmt::Formatter<'_>, bytes: usize) -> fmt::Result {
     let packets = if bytes > SMALL_SEGMENT_BYTES as usize {
@@ -246,6 +258,8 @@ impl fmt::Display for Event {
             Self::Retired { view: None } => {
                 f.write_str("shutting down; there is nothing to hand over")
             }
+            Self::RetiredAlone { locks } => only_copy_dropped(f, "the peer is away", *locks),
+            Self::BothRetired { locks } => only_copy_dropped(f, "the peer stops too", *locks),
             Self::SyncBegan { op } => write!(f, "syncing the peer from op {op}"),
             Self::SyncBroken => f.write_str("the sync of the peer was interrupted"),
             Self::BackupJoining { view } => {

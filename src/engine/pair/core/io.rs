@@ -9,6 +9,9 @@ use crate::engine::{Arrival, Now, QuotaTable, Via};
 use crate::service::{Answer, Obstacle, PeerVersion, Refusal, Request};
 use crate::types::{OpNumber, ServerId, View};
 
+/// How long a service manager may take to restart a server.
+const RESTART_TIME: Duration = Duration::from_secs(4);
+
 /// A replication stream that this server dialed. The core numbers them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct OutStream(pub u64);
@@ -48,6 +51,9 @@ pub(crate) struct Settings {
     pub(crate) peer_timeout: Duration,
     /// See [`Timing::feed_timeout`].
     pub(crate) feed_timeout: Duration,
+    /// For how long after its peer has left a stopping server waits for it. That leaves at least
+    /// 20 % of [`Timing::stop_timeout`] for the sync.
+    pub(crate) restart_wait: Duration,
     /// See [`Timing::session_time_to_live`].
     pub(crate) session_time_to_live: Duration,
     /// The limits on the state and the load.
@@ -81,6 +87,7 @@ impl Settings {
             has_isolation_address: false,
             peer_timeout: timing.peer_timeout,
             feed_timeout: timing.feed_timeout,
+            restart_wait: RESTART_TIME.min(timing.stop_timeout / 5 * 4),
             session_time_to_live: timing.session_time_to_live,
             limits,
             quotas: QuotaTable::default(),

@@ -62,6 +62,7 @@ impl<T> Core<T> {
         // [M10] A retired peer neither forms a pair nor syncs this server. So its probe does no
         // harm if it arrives late, and needs no probe in return.
         if matches!(prober.state, PeerState::Retired { .. }) {
+            self.note_joint_retirement(prober.state, effects);
             return self.probed_by_retired(effects);
         }
         self.note_limits(prober.limits, effects);
@@ -191,6 +192,7 @@ impl<T> Core<T> {
             Role::Backup(backup) => (backup.view, false),
             Role::Retired(retired) => {
                 retired.may_end |= matches!(peer.state, PeerState::Retired { .. });
+                self.note_joint_retirement(peer.state, effects);
                 return self.detector.end_probe();
             }
         };

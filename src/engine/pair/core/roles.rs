@@ -12,7 +12,7 @@ use super::primary::{Primary, ReplicationMode};
 use super::replication_queue::ReplicationQueue;
 use super::{Core, Effect, Event, FailureCause, InStream, Now, Role, StepDownReason, Via};
 use crate::engine::leader::{Leader, PendingRequest};
-use crate::engine::pair::protocol::StreamPurpose;
+use crate::engine::pair::protocol::{PeerState, StreamPurpose};
 use crate::machine::Machine;
 use crate::service::Refusal;
 use crate::types::{ClusterId, OpNumber, View};
@@ -25,6 +25,8 @@ pub(super) struct Retired {
     /// Whether the process may exit: the peer knows, need not know, or has not probed for a whole
     /// `peer_timeout`.
     pub(super) may_end: bool,
+    /// The number of locks that it has left to its peer.
+    locks: u64,
 }
 
 impl<T> Core<T> {
@@ -47,6 +49,9 @@ impl<T> Core<T> {
             Role::Starting(_) | Role::Retired(_) => {}
             Role::Primary(_) => self.go_standalone(now, cause, effects),
             Role::Backup(_) => self.take_over(now, cause, effects),
+        }
+        if self.settings.peer_is_remote {
+            self.peer_due = Some(now.after(self.settings.restart_wait));
         }
         if self.has_left_silent_peer() {
             self.probe(now, effects);
@@ -306,7 +311,8 @@ impl<T> Core<T> {
 
 // Graceful shutdown (rule M11). A primary refuses new requests, waits until all answers have left,
 // and gives up its role and state in one step. A backup retires at once. A primary that is syncing
-// its peer serves until the peer has joined, because it has the only copy of the state.
+// its peer serves until the peer has joined, because it has the only copy of the state. So does one
+// whose peer has just left: an operator may be restarting both servers.
 //
 // A retired server only answers probes, which makes the peer take over without a timeout. The
 // answer names the view that the server left: a peer in that view knows that no later view exists,
@@ -328,7 +334,13 @@ impl<T> Core<T> {
             }
             _ => false,
         };
-        self.retiring && !syncs
+        self.retiring && !syncs && !self.awaits_peer()
+    }
+
+    /// Whether this server has the only copy of some locks, and its peer may be about to return.
+    fn awaits_peer(&self) -> bool {
+        let has_locks = self.machine().is_some_and(|it| it.locks() > 0);
+        self.peer_due.is_some() && has_locks && !self.has_partner()
     }
 
     /// Replicates the remaining time of all retentions, if this primary is about to hand over.
@@ -348,7 +360,7 @@ impl<T> Core<T> {
             Role::Primary(primary) => primary.is_drained(),
             Role::Retired(_) => false,
         };
-        if self.retiring && may_retire {
+        if self.retiring && may_retire && !self.awaits_peer() {
             self.retire(now, effects);
         }
     }
@@ -362,7 +374,17 @@ impl<T> Core<T> {
         };
         self.reroute_held(effects);
         let may_end = !self.has_partner();
-        let retired = Role::Retired(Retired { view, may_end });
+        let held = self.machine().map_or(0, Machine::locks);
+        let (event, locks) = if may_end && held > 0 {
+            (Event::RetiredAlone { locks: held }, 0)
+        } else {
+            (Event::Retired { view }, held)
+        };
+        let retired = Role::Retired(Retired {
+            view,
+            may_end,
+            locks,
+        });
         match std::mem::replace(&mut self.role, retired) {
             Role::Starting(mut starting) => {
                 effects.extend(starting.drop_transfer().map(Effect::CloseInStream));
@@ -383,11 +405,22 @@ impl<T> Core<T> {
         let polls = self.relays.take_polls();
         effects.extend(polls.map(not_ready));
         self.detector.restart(now);
-        effects.push(Effect::Event(Event::Retired { view }));
+        effects.push(Effect::Event(event));
         // Without this probe, two servers that retire together would each wait for a probe from the
         // other.
         if !may_end {
             self.probe(now, effects);
+        }
+    }
+
+    /// Reports the loss of the locks, if each server has left them to the other.
+    pub(super) fn note_joint_retirement(&mut self, peer: PeerState, effects: &mut Vec<Effect<T>>) {
+        if let Role::Retired(retired) = &mut self.role
+            && peer == (PeerState::Retired { view: retired.view })
+            && retired.locks > 0
+        {
+            let locks = std::mem::take(&mut retired.locks);
+            effects.push(Effect::Event(Event::BothRetired { locks }));
         }
     }
 

@@ -8,6 +8,7 @@ mod limits;
 mod mute;
 mod obstacles;
 mod reconcile;
+mod restarts;
 mod retained;
 mod retire;
 mod scenarios;

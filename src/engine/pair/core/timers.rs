@@ -175,6 +175,7 @@ impl<T> Core<T> {
             return due;
         };
         let due = due.min(primary.leader.next_wake());
+        let due = self.peer_due.map_or(due, |peer_due| peer_due.min(due));
         let interval = self.detector.heartbeat_interval();
         let heartbeat = primary.queue().and_then(|it| it.heartbeat_due(interval));
         heartbeat.map_or(due, |heartbeat| heartbeat.min(due))
