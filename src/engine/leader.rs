@@ -40,6 +40,7 @@ mod watches;
 
 use std::time::Duration;
 
+pub(crate) use self::event::Expiries;
 pub use self::event::{LeaderEvent, SessionOwner};
 use self::in_flight::CallsInFlight;
 use self::last_seen::LastSeen;
@@ -96,7 +97,7 @@ pub(crate) struct PendingRequest<T> {
 pub(crate) struct Expired {
     /// The commands to propose, in this order.
     pub(crate) commands: Vec<Command>,
-    /// The event to report.
+    /// The event to report, if the commands are applied at once.
     pub(crate) event: Option<LeaderEvent>,
 }
 
@@ -257,10 +258,11 @@ impl<T> Leader<T> {
             commands.extend(self.acknowledge_broken(machine, session));
         }
         commands.extend(self.release_abandoned(now, machine));
-        let mut owners = silent.iter();
-        let owner = owners.find_map(|session| SessionOwner::of_session(machine, *session));
-        let count = silent.len();
-        let event = (count > 0).then_some(LeaderEvent::SessionsExpired { count, owner });
+        let mut expiries = Expiries::default();
+        for command in &commands {
+            expiries.note(machine, command);
+        }
+        let event = expiries.into_event();
         Expired { commands, event }
     }
 
@@ -354,6 +356,7 @@ impl<T> Leader<T> {
     /// Counts every lease as renewed, because no renewal could be confirmed here until now.
     pub(crate) fn renew_all(&mut self, now: Now) {
         self.leases.renew_all(now);
+        self.waits.renew_all(now);
     }
 
     /// Returns the event to report about limits after a command was applied, or refused for lack of
@@ -380,8 +383,14 @@ impl<T> Leader<T> {
 
     /// When the leader must be called next, if nothing happens earlier.
     pub(crate) fn next_wake(&self) -> Now {
+        let expiry = self.next_expiry();
+        self.next_hold_end().map_or(expiry, |end| end.min(expiry))
+    }
+
+    /// When the next poll or watch has waited long enough.
+    pub(crate) fn next_hold_end(&self) -> Option<Now> {
         let due = [self.polls.next_due(), self.watches.next_due()];
-        due.into_iter().flatten().fold(self.next_expiry(), Now::min)
+        due.into_iter().flatten().min()
     }
 }
 

@@ -10,6 +10,7 @@ mod fence;
 mod job_outages;
 mod job_recipes;
 mod leader_example;
+mod majority;
 mod memory_kit;
 mod mutex;
 mod names;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::machine::Machine;
+use crate::machine::{Command, Machine};
 use crate::service::{QueueEntryInfo, Request, Resource};
 use crate::types::{ClientAddress, ClientPrefix, LockName, SessionId, SessionName, Token};
 
@@ -58,6 +58,35 @@ impl fmt::Display for SessionOwner {
 
 fn from(f: &mut fmt::Formatter<'_>, address: &ClientAddress) -> fmt::Result {
     write!(f, " from {}", address.as_str().escape_debug())
+}
+
+/// Counts the sessions that some commands expire, for one event.
+#[derive(Debug, Default)]
+pub(crate) struct Expiries {
+    count: usize,
+    owner: Option<SessionOwner>,
+}
+
+impl Expiries {
+    /// Notes a command before it is applied, while the session's owner is known. An expiry has no
+    /// effect if its session has made a call since.
+    pub(crate) fn note(&mut self, machine: &Machine, command: &Command) {
+        if let Command::Expire { session, seen } = *command
+            && machine
+                .session(session)
+                .is_some_and(|it| it.next_seq == seen)
+        {
+            self.count += 1;
+            if self.owner.is_none() {
+                self.owner = SessionOwner::of_session(machine, session);
+            }
+        }
+    }
+
+    pub(crate) fn into_event(self) -> Option<LeaderEvent> {
+        let Self { count, owner } = self;
+        (count > 0).then_some(LeaderEvent::SessionsExpired { count, owner })
+    }
 }
 
 /// An event that an operator may want to know about.

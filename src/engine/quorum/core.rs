@@ -107,6 +107,8 @@ pub(super) enum Input<T> {
         round: Round,
         is_leader: bool,
     },
+    /// Whether a majority is connected to this leader, and has answered it lately.
+    Majority { is_followed: bool },
     /// This member is about to hand over, once [`Core::is_checkpointing`] is false.
     Checkpoint,
     /// The time of [`Core::next_wake`] has come.
@@ -333,6 +335,11 @@ impl<T> Core<T> {
                     && leadership.term() == term
                 {
                     leadership.confirmed(round, is_leader, effects);
+                }
+            }
+            Input::Majority { is_followed } => {
+                if let Role::Leading(leadership) = &mut self.role {
+                    leadership.note_majority(now, is_followed);
                 }
             }
             Input::Checkpoint => {

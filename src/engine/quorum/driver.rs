@@ -47,6 +47,8 @@ pub(super) struct Driver {
     core: Core<ReplyTo>,
     effects: Vec<Effect<ReplyTo>>,
     started: Instant,
+    /// When the core must next be told whether a majority follows.
+    majority_due: Now,
     sources: Sources,
     /// The results of proposals and confirmations.
     told: mpsc::Receiver<Input<ReplyTo>>,
@@ -92,6 +94,7 @@ impl Driver {
             history,
             effects: Vec::new(),
             started: Instant::now(),
+            majority_due: Now::default(),
             sources,
             told,
             tell,
@@ -128,7 +131,9 @@ impl Driver {
             received.unwrap_or(Ok(()))?;
             self.take_what_is_ready()?;
         }
-        if self.core.next_wake().is_some_and(|due| due <= self.now()) {
+        let now = self.now();
+        self.check_majority(now)?;
+        if self.core.next_wake().is_some_and(|due| due <= now) {
             for _ in 0..YIELDS {
                 yield_now().await;
                 self.take_what_is_ready()?;
@@ -150,6 +155,17 @@ impl Driver {
             .take_if(is_over)
             .map(|(_, to)| to.send(()));
         Ok(())
+    }
+
+    /// Tells a leader's core whether a majority follows, at most once for each heartbeat.
+    fn check_majority(&mut self, now: Now) -> Result<(), DriverError> {
+        let is_due = self.core.is_leading() && now >= self.majority_due;
+        let Some(consensus) = self.sources.consensus.get().filter(|_| is_due) else {
+            return Ok(());
+        };
+        self.majority_due = now.after(consensus.timeouts().heartbeat);
+        let is_followed = consensus.progress().is_followed() && consensus.has_connected_majority();
+        self.step(Input::Majority { is_followed })
     }
 
     /// Waits for a message or the timer.

@@ -10,7 +10,7 @@ use super::retries::{CallKey, Retries};
 use super::{Effect, ISSUER, Reply, Settings, VIEW, set_clock};
 use crate::config::{MAX_BATCH_COMMANDS, MAX_PAYLOAD_BYTES};
 use crate::engine::leader::{
-    Leader, LeaderEvent, PendingRequest, Plan, PlanContext, Poll, poll_answer,
+    Expiries, Leader, LeaderEvent, PendingRequest, Plan, PlanContext, Poll, poll_answer,
 };
 use crate::engine::quorum::entry::{Batch, Entry, Round};
 use crate::engine::{Now, Via};
@@ -26,6 +26,10 @@ const TICK: Duration = Duration::from_millis(100);
 /// 250 ms: a busy machine is rarely as late.
 const PAUSE: Duration = Duration::from_millis(250);
 
+/// The return of a majority after this long restarts all leases. Slow disks and lost packets
+/// cause shorter gaps again and again, which must not keep a dead holder's lock for ever.
+const OUTAGE: Duration = Duration::from_secs(2);
+
 /// The leadership of one term. `T` is where the answer to a request goes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Leadership<T> {
@@ -34,6 +38,8 @@ pub(super) struct Leadership<T> {
     leader: Leader<Poller<T>>,
     /// When the leader last checked its clock.
     checked_at: Now,
+    /// Since when no majority follows. Nobody can renew then, so nothing expires.
+    unfollowed_since: Option<Now>,
     reads: ReadIndexQueue<T>,
     /// The commands that the next flush proposes.
     planned: Vec<Planned<T>>,
@@ -95,6 +101,7 @@ impl<T> Leadership<T> {
             view: VIEW,
             leader: Leader::new(machine, time_to_live, now),
             checked_at: now,
+            unfollowed_since: None,
             reads: ReadIndexQueue::new(),
             planned: Vec::new(),
             proposed: VecDeque::new(),
@@ -111,7 +118,11 @@ impl<T> Leadership<T> {
     }
 
     pub(super) fn next_wake(&self) -> Now {
-        let due = self.leader.next_wake().min(self.checked_at.after(TICK));
+        let tick = self.checked_at.after(TICK);
+        let due = match self.unfollowed_since {
+            None => self.leader.next_wake().min(tick),
+            Some(_) => self.leader.next_hold_end().map_or(tick, |it| it.min(tick)),
+        };
         self.linger.until().map_or(due, |until| until.min(due))
     }
 
@@ -122,6 +133,17 @@ impl<T> Leadership<T> {
         self.linger.advance(now);
         if since > PAUSE {
             self.leader.discount_pause(since);
+        }
+    }
+
+    /// Notes whether a majority follows this leader.
+    pub(super) fn note_majority(&mut self, now: Now, is_followed: bool) {
+        if !is_followed {
+            self.unfollowed_since.get_or_insert(now);
+        } else if let Some(since) = self.unfollowed_since.take()
+            && now.since(since) >= OUTAGE
+        {
+            self.leader.renew_all(now);
         }
     }
 
@@ -256,9 +278,11 @@ impl<T> Leadership<T> {
     /// Proposes the commands for all that has expired, and answers polls that have waited long
     /// enough.
     pub(super) fn wake(&mut self, now: Now, machine: &Machine, effects: &mut Vec<Effect<T>>) {
-        let expired = self.leader.expired(now, machine);
-        self.plan_own(expired.commands);
-        effects.extend(expired.event.map(Effect::Report));
+        if self.unfollowed_since.is_none() {
+            // An expiry may never be committed, so it is reported only when it is applied.
+            let expired = self.leader.expired(now, machine);
+            self.plan_own(expired.commands);
+        }
         while let Some(poll) = self.leader.pop_due_poll(now) {
             self.answer_poll(machine, poll, effects);
         }
@@ -398,8 +422,10 @@ impl<T> Leadership<T> {
         );
         let mut callers = own.into_iter().flat_map(|own| own.callers);
         let mut retried = std::mem::take(&mut self.withdrawals);
+        let mut expiries = Expiries::default();
         for command in &batch.commands {
             set_clock(machine, batch.time, command);
+            expiries.note(machine, command);
             let outcome = self.leader.apply(machine, command, ISSUER);
             let result = self
                 .leader
@@ -423,6 +449,7 @@ impl<T> Leadership<T> {
                 }
             }
         }
+        effects.extend(expiries.into_event().map(Effect::Report));
         // Retries are planned only after the whole batch is applied, because each retry arrived
         // after the commands that were sent with its first attempt.
         for (to, retry) in retried {

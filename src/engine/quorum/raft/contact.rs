@@ -1,5 +1,5 @@
-//! The state of the link and of replication to each peer, for the status. Consensus does not use
-//! it.
+//! The state of the link and of replication to each peer, for the status and the expiry of leases.
+//! Consensus does not use it.
 
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::time::Instant;

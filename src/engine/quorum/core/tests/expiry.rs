@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use super::world::{World, id};
 use super::{A, B, LEASE};
+use crate::engine::leader::LeaderEvent;
+use crate::engine::quorum::core::Input;
 use crate::service::{Answer, Refusal, Request};
 use crate::types::{Retention, Seq, SessionId};
 
@@ -181,4 +183,51 @@ fn a_handover_does_not_shorten_a_retention_that_is_being_renewed() {
     world.elect(B);
     world.settle();
     assert_ends_after(&mut world, LEASE);
+}
+
+fn without_majority(world: &mut World, time: Duration) {
+    world.step(A, Input::Majority { is_followed: false });
+    world.pass(time);
+    assert_eq!(world.uncommitted(), 0, "nothing expires");
+    world.step(A, Input::Majority { is_followed: true });
+}
+
+#[test]
+fn a_lease_restarts_when_a_majority_returns() {
+    for outage in [2 * SECOND, 3 * LEASE] {
+        let (mut world, _) = holding_x();
+        without_majority(&mut world, outage);
+        assert_ends_after(&mut world, LEASE);
+    }
+}
+
+#[test]
+fn a_majority_that_is_often_away_for_a_moment_keeps_no_dead_holder() {
+    let (mut world, _) = holding_x();
+    for _ in 0..LEASE.as_secs().div_ceil(2) {
+        without_majority(&mut world, (2 * SECOND).saturating_sub(INSTANT));
+        run(&mut world, INSTANT);
+    }
+    assert!(!world.is_held("x"));
+}
+
+#[test]
+fn an_expiry_is_reported_only_when_it_is_applied() {
+    let (mut world, _) = holding_x();
+    world.pass(LEASE);
+    world.reject_last(A);
+    world.pass(LEASE);
+    assert_eq!(world.reports, []);
+    world.settle();
+    let reports = &world.reports[..];
+    assert!(
+        matches!(
+            reports,
+            [LeaderEvent::SessionsExpired {
+                count: 1,
+                owner: Some(_)
+            }]
+        ),
+        "{reports:?}"
+    );
 }
