@@ -1,6 +1,6 @@
 import { inspect, types } from "node:util";
 
-import { clearTimeout, setTimeout, within } from "./clock";
+import { afterMicrotasks, clearTimeout, setTimeout, within } from "./clock";
 import { checkCredentials } from "./credentials";
 import { hasTimedOut, LockError, warn } from "./errors";
 import type { Job, JobOutcome, OnceOptions, OncePerOptions, PeriodicJob } from "./job";
@@ -231,6 +231,15 @@ export class Client {
       const ending = terms.waits ? endingOf(signal, limit) : signal;
       if (result.type !== "done") throwIfFailed(`cannot acquire "${name}"`, result, ending);
       return null;
+    }
+    // The end of the previous request may have come with this grant. Its caller goes on first, and
+    // may abort this request or close the client.
+    await afterMicrotasks();
+    if (signal?.aborted || this.#isClosed) {
+      const release = result.release().catch(() => undefined);
+      await within(CLEANUP_MS, release);
+      signal?.throwIfAborted();
+      this.#checkOpen();
     }
     // The grant is old if the event loop was blocked.
     const loss = result.check();

@@ -8,9 +8,14 @@
 
 import { uptime as systemUptime } from "node:os";
 import timers from "node:timers";
+import { callbackify } from "node:util";
+import { MessageChannel } from "node:worker_threads";
 
 /** The real timers, also if a test installs fake ones later. */
 export const { setTimeout, clearTimeout } = timers;
+
+/** Calls back by Node's own `process.nextTick`, which jest's fake timers do not replace. */
+const nextTick = callbackify(() => Promise.resolve());
 
 /** A smaller difference between two clocks is noise: `os.uptime()` has steps of 10 ms. */
 const SMALLEST_JUMP_MS = 50;
@@ -87,6 +92,19 @@ export function within<T>(limit: number, promise: Promise<T>): Promise<T | undef
     const timer = setTimeout(resolve, limit, undefined);
     void promise.then(resolve, reject).then(() => {
       clearTimeout(timer);
+    });
+  });
+}
+
+/** Resolves when all pending microtasks have run, and those that they queue. */
+export function afterMicrotasks(): Promise<void> {
+  return new Promise((resolve) => {
+    // Sinon's fake timers replace even Node's own `process.nextTick`, but leave ports alone.
+    const { port1: fallback } = new MessageChannel();
+    fallback.once("close", resolve);
+    fallback.close();
+    nextTick(() => {
+      resolve();
     });
   });
 }

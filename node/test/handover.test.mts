@@ -119,6 +119,32 @@ test("a poll that went with a release to a hung server is sent again", PATIENCE,
 });
 
 for (const engine of ENGINES) {
+  test(`${engine}: the order holds if a release and a grant come together`, PATIENCE, async (t) => {
+    const servers = await Servers.start(t, engine);
+    await using locks = servers.client({ leaseMs: 10_000 });
+    await using other = await locks.acquire("other");
+    for (const aborts of [false, true]) {
+      const aborter = new AbortController();
+      const events: string[] = [];
+      const first = await locks.acquire("a");
+      const next = locks.request("a", { signal: aborter.signal }, () => events.push("begun"));
+      await servers.queued("a", 1);
+      const released = first.release().then(async () => {
+        // An application's own layers take further turns.
+        for (let turn = 0; turn < 20; turn++) await Promise.resolve();
+        events.push("settled");
+        if (aborts) aborter.abort();
+      });
+      // The order goes to the worker, and both of its reports wait while this thread is blocked.
+      for (let turn = 0; turn < 20; turn++) await Promise.resolve();
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 500);
+      other.signal.throwIfAborted();
+      await Promise.allSettled([released, next]);
+      assert.deepEqual(events, aborts ? ["settled"] : ["settled", "begun"]);
+    }
+    await locks.request("a", () => undefined);
+  });
+
   test(`${engine}: each request settles before the next one begins`, PATIENCE, async (t) => {
     const servers = await Servers.start(t, engine);
     await using locks = servers.client({ leaseMs: 10_000 });

@@ -70,6 +70,17 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
     assert.equal(await output(t, source), "false");
   },
 
+  async "a request is granted although process.nextTick is a fake"(t) {
+    const source = `await locks.request("a", () => undefined);
+      const { nextTick } = process;
+      process.nextTick = () => undefined;
+      const result = await locks.request("a", () => "granted");
+      process.nextTick = nextTick;
+      console.log(result);
+      await locks.close();`;
+    assert.equal(await output(t, source), "granted");
+  },
+
   async "a suspension of the machine counts against the lease"(t) {
     if (process.platform !== "linux") {
       t.skip("only the monotonic clock of Linux is corrected");

@@ -14,8 +14,6 @@ export interface Grantee {
 }
 
 export class Grants {
-  /** How many have ever ended. */
-  ended = 0;
   /** In the order of the responses. */
   readonly #grantees = new Set<Grantee>();
   /** Each with the function that resumes it. */
@@ -31,7 +29,6 @@ export class Grants {
 
   remove(grantee: Grantee): void {
     if (!this.#grantees.delete(grantee)) return;
-    this.ended++;
     this.#blocked.delete(grantee);
     for (const [blocked, resume] of this.#blocked) this.whenUnblocked(blocked, resume);
   }

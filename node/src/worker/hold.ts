@@ -149,7 +149,6 @@ export class Hold implements Entry, Contender, Grantee {
   async #acquire(waited: number): Promise<Joined> {
     const { timeout, waiterTimeout } = this.#pool.servers.timing;
     const { grants } = this.#contenders;
-    const endedBefore = grants.ended;
     // Behind a waiter, it is one too, and may have waited in the local queue for hours.
     const isWaiter = this.terms.waits && this.#contenders.hasWaiter;
     for (let deadline = now() - waited + (isWaiter ? waiterTimeout : timeout); ;) {
@@ -159,7 +158,7 @@ export class Hold implements Entry, Contender, Grantee {
         const token = immediate ?? (await this.#wait(session));
         if (token === undefined) return { session, token };
         grants.add(this);
-        if (immediate === undefined) await this.#awaitPredecessors(endedBefore);
+        if (immediate === undefined) await this.#awaitPredecessors();
         await this.#confirmIfOld(session, token);
         return { session, token };
       } catch (error) {
@@ -285,16 +284,12 @@ export class Hold implements Entry, Contender, Grantee {
    * Holds a grant back until the application has seen the requests settle that made room for it. A
    * release that gets no response delays the grant by one renewal interval at most.
    */
-  async #awaitPredecessors(endedBefore: number): Promise<void> {
+  async #awaitPredecessors(): Promise<void> {
     if (this.#aborter.aborted) return;
     const { grants } = this.#contenders;
     const settled = new Promise<void>((resolve) => {
       this.#aborter.addEventListener("abort", resolve);
-      grants.whenUnblocked(this, () => {
-        // The next turn sends a message of its own, before which the application's microtasks run.
-        if (grants.ended === endedBefore) resolve();
-        else setImmediate(resolve);
-      });
+      grants.whenUnblocked(this, resolve);
     });
     await within(this.#pool.servers.timing.renewalInterval, settled);
   }
