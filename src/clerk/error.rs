@@ -99,6 +99,20 @@ impl Error {
         }
     }
 
+    /// Whether a wait for a lock has run out, because others held it: [`AcquireError::TimedOut`].
+    /// If no server has answered in time, the error is [`unavailable`](Self::unavailable) instead.
+    #[must_use]
+    pub const fn is_timeout(&self) -> bool {
+        match self {
+            Self::Acquire(error)
+            | Self::WithLock(WithLockError::Acquire(error))
+            | Self::Once(OnceError::Acquire(error)) => {
+                matches!(error, AcquireError::TimedOut { .. })
+            }
+            _ => false,
+        }
+    }
+
     /// Why the servers did not answer, or could not take the request, if that is the error.
     #[must_use]
     pub const fn unavailable(&self) -> Option<&Unavailable> {

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::join_all;
+use lockservice::clerk::{OnceError, WithLockError};
 use lockservice::config::{CALLS_IN_FLIGHT, LEASE};
+use lockservice::testkit::{Pair, PairOptions};
 use lockservice::{AcquireError, Clerk, Error};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -189,4 +191,28 @@ async fn a_time_limit_of_zero_makes_a_try() {
     let tried = clerk.request("y").timeout(Duration::ZERO).acquire().await;
     assert!(matches!(tried, Err(AcquireError::Unavailable(_))));
     assert_eq!(begun.elapsed(), Duration::from_secs(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wait_that_has_run_out_is_a_timeout_in_every_error_but_an_outage_is_none() {
+    let mut pair = Pair::start(PairOptions::memory()).await;
+    let clerk = pair.clerk().await;
+    let _held = pair.clerk().await.acquire("x").await.expect("it is free");
+    let are_timeouts = async || {
+        let waited = clerk
+            .request("x")
+            .timeout(Duration::from_secs(1))
+            .acquire()
+            .await;
+        let error = waited.expect_err("it is held");
+        let errors: [Error; 3] = [
+            WithLockError::from(error.clone()).into(),
+            OnceError::from(error.clone()).into(),
+            error.into(),
+        ];
+        errors.map(|it| it.is_timeout())
+    };
+    assert_eq!(are_timeouts().await, [true; 3]);
+    pair.terminate_both().await;
+    assert_eq!(are_timeouts().await, [false; 3]);
 }
