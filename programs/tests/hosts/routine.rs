@@ -33,7 +33,7 @@ pub(crate) fn filtered_port() {
     let mut lan = Lan::new();
     lan.start_pair(&[]);
     let holder = hold_on(&lan, Host::A, "held");
-    lan.filter(Host::A, "iif eth0 tcp dport 5100 drop");
+    lan.filter(Host::A, "iifname eth0 tcp dport 5100 drop");
     let client = lockc(&lan, "--timeout=90s lock flag");
     lan.server(Host::A).terminate();
     assert_eq!(printed(client), "true\n");
