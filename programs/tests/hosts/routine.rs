@@ -35,6 +35,7 @@ pub(crate) fn filtered_port() {
     let holder = hold_on(&lan, Host::A, "held");
     lan.filter(Host::A, "iifname eth0 tcp dport 5100 drop");
     let client = lockc(&lan, "--timeout=90s lock flag");
+    wait_logged(&lan, Host::B, "cannot reach the primary's port");
     lan.server(Host::A).terminate();
     assert_eq!(printed(client), "true\n");
     release(holder);

@@ -4,6 +4,7 @@
 //! call waits, the connection is closed, and the next connection uses small TCP segments in case of
 //! an MTU black hole. A poll may wait for long, so polls do not start that timeout.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -11,7 +12,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::core::RelayId;
@@ -107,6 +108,7 @@ impl Relaying {
             biased;
             () = hang_up.cancelled() => None,
             connection = peer.connect("relayed requests", capacity) => connection.ok(),
+            never = warn_while_unreachable(&peer, self.max_silence) => match never {},
         };
         if let Some(Connection {
             client: batcher,
@@ -157,6 +159,22 @@ impl Relaying {
             inbox.send(FromPeer::Relayed { relay, result }).await;
         }
         end
+    }
+}
+
+/// Warns for as long as a dial lasts beyond `limit`. The backup of a failed primary has taken over
+/// by then. But the primary has dialed its own stream, so that outlives a filter on its port.
+async fn warn_while_unreachable(peer: &Peer, limit: Duration) -> Infallible {
+    loop {
+        sleep(limit).await;
+        let address = &peer.address;
+        let message = format!(
+            "this backup cannot reach the primary's port at {address}, so it cannot relay its \
+             clients' requests: check the firewalls"
+        );
+        if let Some(skipped) = peer.warnings.pass(&message) {
+            tracing::warn!("{message}{skipped}");
+        }
     }
 }
 
