@@ -248,6 +248,15 @@ impl Engine {
         }
     }
 
+    /// Whether this server was removed from its cluster, and so serves no client.
+    pub(crate) fn is_removed(&self) -> bool {
+        match self {
+            Self::Pair(_) => false,
+            #[cfg(feature = "quorum")]
+            Self::Quorum(quorum) => quorum.is_removed(),
+        }
+    }
+
     /// The cluster that this server is a member of, as it changes.
     pub(crate) fn cluster(&self) -> &Watched<Option<ClusterId>> {
         match self {

@@ -82,6 +82,25 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
     }
   },
 
+  async "a connection that keeps refusing is replaced after 2 s, if there is no other URL"(t) {
+    const renewAt = async (count: number) => {
+      const begun = performance.now();
+      const times: number[] = [];
+      const isReplaced = () => new Set(server.ports).size > count;
+      const server: Awaited<ReturnType<typeof mock>> = await mock(t, {
+        renew() {
+          times.push(performance.now());
+          const isOver = times.filter((it) => it > (times[0] ?? 0) + 3000).length > count;
+          return isReplaced() || isOver ? RENEWED : refusal(503, "not_ready");
+        },
+      });
+      await failover(Array<string>(count).fill(server.url)).call(RENEWAL);
+      assert.ok(performance.now() - begun >= 2000);
+      return isReplaced();
+    };
+    assert.deepEqual(await Promise.all([1, 2].map(renewAt)), [true, false]);
+  },
+
   async "a silent connection is replaced"(t) {
     const server = await mock(t, { try: (count) => (count === 1 ? undefined : GRANTED) });
     await client(server.url).request("a", () => undefined);

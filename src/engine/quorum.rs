@@ -49,7 +49,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::FutureExt as _;
-use tokio::sync::{Semaphore, SetOnce, mpsc, oneshot, watch};
+use tokio::sync::{Notify, Semaphore, SetOnce, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -131,6 +131,8 @@ struct Shared {
     last_seen: watch::Sender<Option<Instant>>,
     /// Whether the leader has reported that this member was removed.
     is_removed: AtomicBool,
+    /// Notified when a connection from the leader ends, as it does at this member's removal.
+    leader_disconnected: Notify,
     /// Whether the server was asked to stop.
     is_stopping: AtomicBool,
     replicas: Replicas,
@@ -207,6 +209,7 @@ impl QuorumHandle {
             consensus: consensus.clone(),
             last_seen: watch::Sender::new(None),
             is_removed: AtomicBool::new(false),
+            leader_disconnected: Notify::new(),
             is_stopping: AtomicBool::new(false),
             replicas: Replicas::default(),
             changing: Semaphore::new(1),
@@ -286,6 +289,10 @@ impl QuorumHandle {
         &self.0.requests
     }
 
+    pub(super) fn is_removed(&self) -> bool {
+        self.0.is_removed()
+    }
+
     pub(super) fn note_stopping(&self) {
         self.0.is_stopping.store(true, Ordering::Relaxed);
     }
@@ -359,6 +366,9 @@ impl QuorumHandle {
             biased;
             () = self.0.trust_revoked(&dialer, from) => {}
             () = serve::serve(self, from, dialer.clone(), stream, stopping) => {}
+        }
+        if self.0.raft_state.borrow().leader == Some(from) && !stopping.is_cancelled() {
+            self.0.leader_disconnected.notify_one();
         }
     }
 }

@@ -231,7 +231,16 @@ async fn serve_client(
         is_remote: stream.is_remote,
         ..Arrival::UNKNOWN
     };
-    let rpc = Dispatch(ClientHandler::new(shared.clone(), address, caller, arrival)).serve();
+    let handler = ClientHandler::new(shared.clone(), address, caller, arrival);
+    let must_close = handler.must_close.clone();
+    let closing = async {
+        tokio::select! {
+            biased;
+            () = shared.drain.turn() => {}
+            () = must_close.notified() => {}
+        }
+    };
+    let rpc = Dispatch(handler).serve();
     let most = shared.limits.calls_per_connection;
     let transport = server_transport(stream, MAX_REQUEST_BYTES).writing_up_to(MAX_FRAME_BYTES);
     let pending = shared.admission.connection();
@@ -244,7 +253,7 @@ async fn serve_client(
         biased;
         () = cluster.wait_for(is_another) => {}
         why = ends => tracing::info!("closed the connection of a client: {why}"),
-        () = answer_requests(transport, rpc, cost, most, pending, idle, shared.drain.turn()) => {}
+        () = answer_requests(transport, rpc, cost, most, pending, idle, closing) => {}
     }
 }
 

@@ -177,6 +177,12 @@ impl GatewayConnection {
         })
     }
 
+    /// Whether the server was removed from its cluster, so that its clients must connect elsewhere.
+    #[must_use]
+    pub fn is_to_removed_member(&self) -> bool {
+        self.shared.engine.is_removed()
+    }
+
     /// Notes, before the first request, that the connection may have waited since `earliest`.
     pub fn note_handshake(&mut self, earliest: Instant) {
         self.handshake = earliest;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use rustix::time::{ClockId, clock_gettime};
 use tarpc::trace;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::access::Caller;
@@ -31,6 +32,9 @@ pub(super) struct ClientHandler {
     /// The client's identity; `None` without an access policy.
     caller: Option<Arc<Caller>>,
     owned_times: Arc<OwnedTimes>,
+    /// Notified when a removed member has refused a request. Its connection must then close, or a
+    /// client behind a load balancer would never reach another server.
+    pub(super) must_close: Arc<Notify>,
     arrival: Arrival<Instant>,
     /// Only where the engine reads it.
     return_path: Option<Arc<Mutex<ReturnPath>>>,
@@ -49,6 +53,7 @@ impl ClientHandler {
             address,
             caller,
             owned_times: Arc::default(),
+            must_close: Arc::default(),
             arrival,
             return_path: is_tracked.then(|| Arc::new(Mutex::new(ReturnPath::new(arrival)))),
         }
@@ -57,6 +62,16 @@ impl ClientHandler {
     fn return_path(&self) -> Option<MutexGuard<'_, ReturnPath>> {
         let path = self.return_path.as_ref()?.lock();
         Some(path.unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Notes that the client is told to repeat a request.
+    fn note_not_ready(&self, request: Option<RequestHash>) {
+        if let Some((mut path, request)) = self.return_path().zip(request) {
+            path.note_refusal(Instant::now(), request);
+        }
+        if self.shared.engine.is_removed() {
+            self.must_close.notify_one();
+        }
     }
 
     /// Applies the access policy, and logs a denial.
@@ -171,11 +186,8 @@ impl RequestHandler for ClientHandler {
         let batch = requests.into_iter().enumerate().map(admit).collect();
         let answers = self.shared.engine.submit_batch(batch, arrival, trace);
         answers.inspect(move |answers| {
-            if let Some(first) = first
-                && matches!(answers[0], Err(Refusal::NotReady | Refusal::Interrupted))
-                && let Some(mut path) = self.return_path()
-            {
-                path.note_refusal(Instant::now(), first);
+            if let Some(Err(Refusal::NotReady | Refusal::Interrupted)) = answers.first() {
+                self.note_not_ready(first);
             }
             let caller = self.caller.as_deref();
             let address = &self.address;

@@ -3,6 +3,7 @@
 
 mod alone;
 mod at_most;
+mod balancer;
 mod blocking;
 mod demand;
 mod drain;

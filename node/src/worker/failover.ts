@@ -91,7 +91,7 @@ export class Servers {
       other: new HedgeBudget(timing.hedgeDelay),
     };
     const hostOf = hostCache();
-    this.#all = urls.map((url) => new Server(url, credentials, hostOf));
+    this.#all = urls.map((url) => new Server(url, credentials, hostOf, urls.length === 1));
   }
 
   get areLegacy(): boolean {

@@ -4,6 +4,7 @@ import { connect, isIP, type Socket } from "node:net";
 import { connect as connectTls, type SecureContext } from "node:tls";
 import { toUSVString } from "node:util";
 
+import { now } from "../clock";
 import { LockError } from "../errors";
 import type { Parameters } from "../messages";
 import { Connection } from "./connection";
@@ -70,8 +71,16 @@ export class OutdatedError extends LockError {}
 /** How a server before 0.6.0 refuses the acquire of a job. */
 const KNOWS_NO_JOBS = /^unknown parameter `(at|once)`$/;
 
+/**
+ * A server that is not ready for this long may be the only one behind a load balancer that cannot
+ * serve. An ordinary election ends sooner.
+ */
+const LONGEST_REFUSAL_MS = 2000;
+
 export class Server {
   readonly url: string;
+  /** Whether the client has no other URL, so that only a new connection reaches another server. */
+  readonly #isOnlyUrl: boolean;
   /** A host, or the path of a Unix socket. */
   readonly #target: Host | string;
   readonly #base: URL;
@@ -79,9 +88,17 @@ export class Server {
   readonly #connections = new Set<Connection>();
   /** The latest is used first, as a load balancer may have tied older ones to a hung server. */
   #idle: Connection[] = [];
+  /** Since when each response on a connection has said that its server is not ready. */
+  readonly #refusingSince = new WeakMap<Connection, number>();
 
-  constructor(url: string, credentials: Credentials, hostOf: (name: string) => Host) {
+  constructor(
+    url: string,
+    credentials: Credentials,
+    hostOf: (name: string) => Host,
+    isOnlyUrl = false,
+  ) {
     this.url = url;
+    this.#isOnlyUrl = isOnlyUrl;
     const socketPath = /^unix:(.*)/s.exec(url)?.[1];
     this.#base = new URL(socketPath === undefined ? url : "http://localhost");
     this.#target = socketPath ?? hostOf(this.#base.hostname.replace(/^\[|]$/g, ""));
@@ -98,12 +115,15 @@ export class Server {
     const isAlone = !request.wait && this.#connections.size === 1;
     const reserved = reuse === "any" || isAlone ? 0 : 1;
     const reuses = reuse !== "none" && this.#idle.length > reserved;
-    const connection = (reuses ? this.#idle.pop() : undefined) ?? this.#connect();
+    const replaces = reuses && this.#takeTurnToReplace();
+    const connection = (reuses && !replaces ? this.#idle.pop() : undefined) ?? this.#connect();
     let isAnswered = false;
     const body = connection.send(message).then((response) => {
       isAnswered = true;
+      // The old ones stay until now, as a balancer accepts no connection while no server is ready.
+      if (replaces) this.closeIdleConnections(0);
       if (this.#connections.has(connection)) this.#idle.push(connection);
-      return interpret(this.url, request, response);
+      return this.#interpret(connection, request, response);
     });
     const drop = () => {
       if (!isAnswered) connection.close(new Error("no response"));
@@ -121,6 +141,26 @@ export class Server {
   /** Leaves the latest `kept` of them. */
   closeIdleConnections(kept: number): void {
     while (this.#idle.length > kept) this.#idle[0]?.close();
+  }
+
+  /** Whether the next idle connection keeps refusing. If so, its time begins again. */
+  #takeTurnToReplace(): boolean {
+    const next = this.#idle.at(-1);
+    if (next === undefined || !this.#isOnlyUrl) return false;
+    const since = this.#refusingSince.get(next);
+    if (since === undefined || now() - since < LONGEST_REFUSAL_MS) return false;
+    return this.#refusingSince.delete(next);
+  }
+
+  #interpret(connection: Connection, request: Request, response: Response): Body {
+    const since = this.#refusingSince.get(connection);
+    this.#refusingSince.delete(connection);
+    try {
+      return interpret(this.url, request, response);
+    } catch (error) {
+      if (error instanceof NotReadyError) this.#refusingSince.set(connection, since ?? now());
+      throw error;
+    }
   }
 
   #encode({ method, path, session, parameters, wait }: Request): string {

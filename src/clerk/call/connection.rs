@@ -118,6 +118,11 @@ impl Connection {
         self.may_be_balancer.load(Ordering::Relaxed)
     }
 
+    /// Whether the open connection keeps refusing requests, and a new one may reach another server.
+    pub(super) fn is_stuck_behind_balancer(&self) -> bool {
+        self.may_be_balancer() && self.open().is_some_and(|it| it.keeps_refusing())
+    }
+
     /// Notes that the servers advertise this address, so it leads to only one of them.
     pub(super) fn note_advertised(&self) {
         self.may_be_balancer.store(false, Ordering::Relaxed);
@@ -298,8 +303,9 @@ impl Connection {
     fn end_dial(&self, dialled: Result<Arc<Live>, AttemptError>) {
         let mut state = locked(&self.state);
         let now = Instant::now();
+        let works = |it: &Arc<Live>| it.is_open() && !it.keeps_refusing();
         match dialled {
-            _ if state.live.as_ref().is_some_and(|it| it.is_open()) => state.dial = None,
+            _ if state.live.as_ref().is_some_and(works) => state.dial = None,
             Ok(live) => {
                 // The old connection is marked broken, or a late reply would make it usable again
                 // beside the new connection.

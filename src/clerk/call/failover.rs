@@ -222,6 +222,7 @@ impl<'a> Failover<'a> {
                     probe = Instant::now() + limit;
                     sleep_until(probe).await;
                 }
+                servers.redial_if_stuck(&server);
                 sleep_until(probe + limit).await;
             };
             tokio::select! {
@@ -321,6 +322,7 @@ impl<'a> Failover<'a> {
         if retry_policy::asks_for_members(&error, report.attempts) {
             self.servers.learn_from(server);
         }
+        self.servers.redial_if_stuck(server);
         let is_outdated = matches!(error, AttemptError::Outdated(_));
         self.record_failure(index, error, retry.same_server);
         // The error of an outdated server is final only if no other server may support the request.

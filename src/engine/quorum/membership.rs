@@ -5,6 +5,9 @@
 //! leader, or whose address differs from that in the membership, asks the leader. Silence has a
 //! third cause: the leader joined while this member was down, and is not trusted yet. So the member
 //! also fetches the current membership from its peers.
+//!
+//! A member also asks at once when the leader's connection ends. If it was removed, its clients
+//! cannot renew their leases until it sends them elsewhere.
 
 use std::future::pending;
 use std::iter::once;
@@ -12,7 +15,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::{join, join_all};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::Shared;
 use super::raft_state::{RaftRole, RaftState};
@@ -45,7 +48,8 @@ impl Shared {
     async fn verify_membership(&self) -> EngineFailure {
         let mut logged = None;
         loop {
-            sleep(CHECK_INTERVAL).await;
+            let disconnected = timeout(CHECK_INTERVAL, self.leader_disconnected.notified());
+            let may_be_removed = disconnected.await.is_ok() || self.is_removed();
             let raft_state = self.raft_state.borrow().clone();
             if self
                 .consensus
@@ -56,7 +60,7 @@ impl Shared {
             } else if !self.hears_leader() {
                 self.provisional.note_leaderless();
             }
-            let answer = if self.is_active_member(&raft_state) {
+            let answer = if self.is_active_member(&raft_state) && !may_be_removed {
                 Some(Ok(()))
             } else if raft_state.membership.members.is_empty() {
                 // This member has no log yet. The leader will soon send the log, provided that this
@@ -81,6 +85,10 @@ impl Shared {
                 logged = refused;
             }
         }
+    }
+
+    pub(super) fn is_removed(&self) -> bool {
+        self.is_removed.load(Ordering::Relaxed)
     }
 
     fn is_active_member(&self, raft_state: &RaftState) -> bool {

@@ -43,7 +43,7 @@ impl QuorumHandle {
         let progress = consensus.map(Consensus::progress).unwrap_or_default();
         let leads = raft_state.role == RaftRole::Leader;
         let snapshot = self.0.storage.snapshots().current();
-        let is_removed = self.0.is_removed.load(Ordering::Relaxed);
+        let is_removed = self.0.is_removed();
         let diagnosis = self.0.diagnose();
         let is_leaderless = matches!(diagnosis.role, Err(Outage::NoLeader(_)));
         let role = diagnosis.role.unwrap_or(RoleName::Starting);
@@ -125,8 +125,9 @@ pub(super) struct Replicas(Mutex<BTreeMap<MemberId, (Epoch, CatchUp)>>);
 type Epoch = (Term, Option<Instant>);
 
 impl Shared {
-    /// Notes that a leader has sent entries or a heartbeat.
+    /// Notes that a leader has sent entries or a heartbeat, which it does only to its members.
     pub(super) fn note_leader(&self) {
+        self.is_removed.store(false, Ordering::Relaxed);
         self.last_seen.send_replace(Some(Instant::now()));
     }
 
@@ -211,7 +212,7 @@ impl Shared {
     ) -> Option<RoleName> {
         // A follower serves only while its own link to the leader works, as it relays on that link.
         let is_cut_off = state.leader.is_some_and(|it| consensus.is_disconnected(it));
-        let is_led = self.hears_leader() && !is_cut_off;
+        let is_led = self.hears_leader() && !is_cut_off && !self.is_removed();
         let (role, serves) = match state.role {
             RaftRole::Leader => (
                 RoleName::Leader,
@@ -224,7 +225,7 @@ impl Shared {
     }
 
     fn outage(&self, consensus: &Consensus, peers: &[PeerStatus]) -> Outage {
-        if self.is_removed.load(Ordering::Relaxed) {
+        if self.is_removed() {
             return Outage::Removed;
         }
         if consensus.is_stalled() {

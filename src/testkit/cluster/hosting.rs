@@ -61,12 +61,23 @@ impl Cluster {
     #[cfg(feature = "internals")]
     #[doc(hidden)]
     pub fn set_sync_time(&self, time: std::time::Duration) {
+        for server in self.servers().ids() {
+            self.set_sync_time_of(server, time);
+        }
+    }
+
+    /// Makes each sync of one running member take this `time`.
+    ///
+    /// # Panics
+    ///
+    /// Unless the cluster is [in memory](ClusterOptions::memory).
+    #[cfg(feature = "internals")]
+    #[doc(hidden)]
+    pub fn set_sync_time_of(&self, server: ServerId, time: std::time::Duration) {
         let Hosting::Memory(disks) = &self.hosting else {
             panic!("the cluster must be in memory");
         };
-        for disk in disks {
-            disk.set_sync_time(time);
-        }
+        disks[server.index()].set_sync_time(time);
     }
 
     pub(super) fn spawn(&mut self, server: ServerId) -> Host {

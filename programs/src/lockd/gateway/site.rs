@@ -145,7 +145,8 @@ impl http::Site for Locks {
         let has_ended = matches!(answer, Err(Failure::Ended(_)));
         let is_not_ready = answer.as_ref().is_err_and(Failure::is_not_ready);
         // [M15] A client that always pipelines shows only by a new connection that it hears us.
-        let must_reconnect = is_pipelined && is_not_ready && self.gateway.infers_isolation();
+        let is_unheard = is_pipelined && self.gateway.infers_isolation();
+        let must_reconnect = is_not_ready && (is_unheard || connection.is_to_removed_member());
         let answer = answer.unwrap_or_else(Failure::answer);
         if !has_ended && !must_reconnect && connection.keep_idle() {
             answer

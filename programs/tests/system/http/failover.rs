@@ -37,6 +37,20 @@ async fn a_session_continues_at_another_server_with_its_lock_and_token() {
     }
 }
 
+/// Otherwise a client behind a load balancer would never reach another member.
+#[tokio::test]
+async fn a_removed_member_closes_the_connection_of_a_request_that_it_refuses() {
+    let api = Api::start_on_sockets(Group::cluster()).await;
+    let remove = ["members", "remove", &api.group.socket("2")];
+    api.group.lockc(&remove).assert().success();
+    api.group.logs(1, "removed from its cluster").await;
+    assert_eq!(api.group.get(1, "/readyz").await.status, 503);
+    let request = "GET /v1/lock?name=a HTTP/1.1\r\nHost: localhost\r\n\r\n";
+    let answer = api.send_text(1, request).await.expect("it answers");
+    assert_eq!(answer.status, 503);
+    assert!(answer.headers.contains("connection: close"), "{answer:?}");
+}
+
 /// Its client may be told to ask again, and keeps its place.
 #[tokio::test]
 async fn a_request_that_waits_survives_the_loss_of_the_primary() {

@@ -6,7 +6,7 @@
 //! first or the server is at its connection limit.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -15,15 +15,20 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout};
 
 use crate::clerk::call::orphans::open_session;
-use crate::clerk::call::single_flight::SingleFlight;
+use crate::clerk::call::single_flight::{SingleFlight, locked};
 use crate::clerk::error::AttemptError;
 use crate::config::{CALLS_PER_CONNECTION, DEADLINE_SLACK, DIAL_TIMEOUT, LONGEST_WAIT};
 use crate::rpc::{Batcher, Failure, PendingReply, Reply};
 use crate::service::{
-    Answer, Extensible, LockServiceClient, LockServiceRequest, Refusal, Request, ServerStatus,
+    Answer, Extensible, LockServiceClient, LockServiceRequest, Refusal, Request, RoleName,
+    ServerStatus,
 };
 use crate::transport::{Addr, Stream};
 use crate::types::{ClusterId, ServerId, View};
+
+/// A server that refuses every request for this long may be the only one that cannot serve. An
+/// ordinary election ends sooner.
+const LONGEST_REFUSAL: Duration = Duration::from_secs(2);
 
 /// An established connection.
 #[derive(Debug)]
@@ -38,6 +43,8 @@ pub(in crate::clerk) struct Live {
     is_broken: AtomicBool,
     /// Whether a probe has gone unanswered, and no reply has come since.
     is_suspect: AtomicBool,
+    /// When the server first said that it cannot serve, if it has served no request since.
+    unready_since: Mutex<Option<Instant>>,
     status: SingleFlight<ServerStatus, AttemptError>,
     /// Which server of a pair this is, once a status has said so.
     server: OnceLock<ServerId>,
@@ -63,6 +70,7 @@ impl Live {
             dial_time: begun.elapsed().min(DIAL_TIMEOUT),
             is_broken: AtomicBool::new(false),
             is_suspect: AtomicBool::new(false),
+            unready_since: Mutex::default(),
             status: SingleFlight::default(),
             server: OnceLock::new(),
         })
@@ -131,7 +139,23 @@ impl Live {
     pub(in crate::clerk) fn received(&self, reply: Reply) -> Result<Answer, AttemptError> {
         let reply = reply.map_err(|failure| self.classify(failure))?;
         self.set_suspect(false);
+        let is_refused = matches!(reply, Err(Refusal::NotReady | Refusal::Interrupted));
+        self.note_readiness(!is_refused);
         Ok(reply?)
+    }
+
+    fn note_readiness(&self, is_ready: bool) {
+        let mut since = locked(&self.unready_since);
+        if is_ready {
+            *since = None;
+        } else {
+            since.get_or_insert_with(Instant::now);
+        }
+    }
+
+    /// Whether the server has been unable to serve for longer than an election takes.
+    pub(super) fn keeps_refusing(&self) -> bool {
+        locked(&self.unready_since).is_some_and(|since| since.elapsed() >= LONGEST_REFUSAL)
     }
 
     pub(super) async fn status(self: Arc<Self>) -> Result<ServerStatus, AttemptError> {
@@ -140,6 +164,11 @@ impl Live {
         let Extensible(status) = reply.map_err(|error| self.classify(error.into()))?;
         if let Some(server) = status.server {
             self.server.get_or_init(|| server);
+        }
+        // A leader that is cut off does not refuse the calls that it has proposed, so only its
+        // status tells.
+        if status.role == RoleName::Starting {
+            self.note_readiness(false);
         }
         Ok(*status)
     }
