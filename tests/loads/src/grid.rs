@@ -83,16 +83,21 @@ pub(crate) enum Event {
     Kill,
     Hang,
     Drain,
+    /// A follower is removed from its cluster, and runs on.
+    Removal,
+    /// A follower is cut off from the other members, but not from its clients.
+    Cut,
 }
 
 /// The round trip, and the sync time of a cluster, in milliseconds.
-const LATENCIES: [(&str, u64, Option<u64>); 6] = [
+const LATENCIES: [(&str, u64, Option<u64>); 7] = [
     ("1ms", 1, None),
     ("40ms", 40, None),
     ("150ms", 150, None),
     ("sync-100ms", 1, Some(100)),
     ("sync-200ms", 1, Some(200)),
     ("sync-300ms", 1, Some(300)),
+    ("sync-5ms", 1, Some(5)),
 ];
 const CALLERS: [(&str, Callers); 9] = [
     ("1-task", Callers::Tasks(1)),
@@ -141,12 +146,14 @@ const ADDRESSES: [(&str, Addresses); 5] = [
     ("balancer", Addresses::Balancer),
     ("alias", Addresses::Alias),
 ];
-const EVENTS: [(&str, Event); 5] = [
+const EVENTS: [(&str, Event); 7] = [
     ("none", Event::None),
     ("cold", Event::ColdStart),
     ("kill", Event::Kill),
     ("hang", Event::Hang),
     ("drain", Event::Drain),
+    ("removal", Event::Removal),
+    ("cut", Event::Cut),
 ];
 
 /// Every cell that has all labels of one of these sets is in the table. `a|b` stands for either.
@@ -175,7 +182,7 @@ const COVERED_FULLY: [&[&str]; 6] = [
 ];
 
 /// Further sets, which are the only ones with [`RARE`] values.
-const EXTRAS: [&[&str]; 2] = [
+const EXTRAS: [&[&str]; 4] = [
     &[
         "sync-100ms|sync-200ms|sync-300ms",
         "100-tasks|8x12-tasks|50-clerks",
@@ -194,8 +201,27 @@ const EXTRAS: [&[&str]; 2] = [
         "alias",
         "hang",
     ],
+    &[
+        "sync-5ms",
+        "16-clerks",
+        "own-names",
+        "hold-3s|hold-10s",
+        "patient",
+        "all|balancer",
+        "removal",
+    ],
+    &[
+        "sync-5ms",
+        "16-clerks",
+        "own-names",
+        "writers",
+        "patient",
+        "all|balancer",
+        "kill|cut",
+    ],
 ];
-const RARE: &str = "sync-100ms|sync-200ms|sync-300ms|100-tasks|8x12-tasks|2s|alias";
+const RARE: &str =
+    "sync-5ms|sync-100ms|sync-200ms|sync-300ms|100-tasks|8x12-tasks|2s|alias|removal|cut";
 
 /// The values that meet all others. The rest were made for one set of [`COVERED_FULLY`].
 const USUAL_NAMES: &str = "1-name|100-names|own-names";

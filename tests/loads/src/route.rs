@@ -60,9 +60,10 @@ impl Route {
     /// Like nginx, the balancer skips a server that refuses, but not one that hangs.
     async fn balance(&self) -> io::Result<Stream> {
         let turn = self.balanced.fetch_add(1, Relaxed);
-        match self.dial(&self.servers[turn % 2]).await {
+        let count = self.servers.len();
+        match self.dial(&self.servers[turn % count]).await {
             Ok(stream) => Ok(stream),
-            Err(_) => self.dial(&self.servers[(turn + 1) % 2]).await,
+            Err(_) => self.dial(&self.servers[(turn + 1) % count]).await,
         }
     }
 }

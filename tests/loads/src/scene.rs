@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::join_all;
+use lockservice::administration::Command;
 use lockservice::testkit::{Cluster, ClusterOptions, Pair, PairOptions};
 use lockservice::{ServerId, Timing};
 use tokio::runtime::Builder;
@@ -57,20 +58,40 @@ async fn play_on_pair(cell: Cell) -> Outcome {
             Event::Kill => pair.kill(ServerId::A),
             Event::Hang => pair.stop(ServerId::A),
             Event::Drain => pair.terminate(ServerId::A).await,
+            Event::Removal | Event::Cut => unreachable!("only a cluster has followers"),
         }
     };
     play(cell, &route, event).await
 }
 
 async fn play_on_cluster(cell: Cell, sync_time: Duration) -> Outcome {
-    assert_eq!(cell.event, Event::None, "only a pair has events");
-    let cluster = Cluster::start_with(ClusterOptions::memory(3)).await;
+    let mut cluster = Cluster::start_with(ClusterOptions::memory(3)).await;
     cluster.set_sync_time(sync_time);
     for server in cluster.servers().ids() {
         cluster.front(server).set_round_trip(cell.round_trip);
     }
     let route = Route::to(cluster.servers(), cluster.network());
-    play(cell, &route, async {}).await
+    play(cell, &route, disturb(&mut cluster, cell.event)).await
+}
+
+async fn disturb(cluster: &mut Cluster, event: Event) {
+    if event == Event::None {
+        return;
+    }
+    let leader = cluster.leader().await;
+    let follower = cluster.servers().ids().find(|it| *it != leader);
+    let follower = follower.expect("there are three");
+    match event {
+        Event::Kill => cluster.kill(leader),
+        Event::Cut => cluster.isolate(follower),
+        Event::Removal => {
+            let report = cluster.reports().await.swap_remove(follower.index());
+            let id = report.status.expect("it runs").member.expect("a member").id;
+            let command = Command::new(&cluster.network(), cluster.servers().addresses(), LEASE);
+            command.remove(id).await.expect("it is removed");
+        }
+        _ => unreachable!("no cell has {event:?} on a cluster"),
+    }
 }
 
 async fn play(cell: Cell, route: &Arc<Route>, event: impl Future<Output = ()>) -> Outcome {
