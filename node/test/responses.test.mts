@@ -4,11 +4,14 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
+import { createSecureContext } from "node:tls";
 
 import { Client, type ClientOptions, type LockError } from "lockservice";
 
 import { settingsOf } from "../src/settings";
 import { Servers } from "../src/worker/failover";
+import { hostCache } from "../src/worker/host";
+import { NotReadyError, Server } from "../src/worker/server";
 import {
   DONE,
   GRANTED,
@@ -99,6 +102,18 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
       return isReplaced();
     };
     assert.deepEqual(await Promise.all([1, 2].map(renewAt)), [true, false]);
+  },
+
+  async "a connection that has refused once is not replaced for being idle since"(t) {
+    const { url, ports } = await mock(t, {
+      renew: (count) => (count === 1 ? refusal(503, "not_ready") : RENEWED),
+    });
+    const credentials = { tls: () => createSecureContext(), token: () => undefined };
+    const server = new Server(url, credentials, hostCache(), true);
+    await assert.rejects(server.send(RENEWAL, "any").body, NotReadyError);
+    await sleep(2100);
+    await server.send(RENEWAL, "any").body;
+    assert.equal(new Set(ports).size, 1);
   },
 
   async "a silent connection is replaced"(t) {

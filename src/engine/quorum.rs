@@ -220,14 +220,13 @@ impl QuorumHandle {
         tasks.spawn(task::child(running.map(|it| EngineFailure(it.to_string()))));
         handle.spawn_upkeep(config.bootstrap.then_some(config.servers), &mut tasks);
         let shared = handle.0.clone();
-        let network = config.network;
         tasks.spawn(task::child(async move {
             let cluster = cluster_of(identities).await;
             shared
                 .cluster
                 .modify(|known| known.replace(cluster).is_none());
             let link_config = LinkConfig {
-                network,
+                network: config.network,
                 from: me,
                 cluster,
                 addresses,

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lockservice::administration::Command;
-use lockservice::service::{RoleName, ServerStatus};
+use lockservice::service::{Obstacle, RoleName, ServerStatus};
 use lockservice::testkit::{Cluster, ClusterOptions, Proxy};
 use lockservice::transport::{Addr, BoxFuture, Listener, Network, Stream};
 use lockservice::{Clerk, GuardState, ServerId};
@@ -52,6 +52,7 @@ impl Network for Balancer {
 
 #[derive(Debug, Clone, Copy)]
 struct Setup {
+    members: usize,
     is_at_leader: bool,
     has_bypass: bool,
     lease: Duration,
@@ -59,6 +60,7 @@ struct Setup {
 }
 
 const AT_FOLLOWER: Setup = Setup {
+    members: 3,
     is_at_leader: false,
     has_bypass: false,
     lease: Duration::from_secs(10),
@@ -75,17 +77,18 @@ struct Scene {
     balancer: Arc<Balancer>,
     /// The member that gets the clerk's connections, until the balancer gives it up.
     member: ServerId,
+    /// Begins with the leader, unless that is the `member`.
     others: Vec<ServerId>,
     clerk: Clerk,
 }
 
 impl Scene {
     async fn new(setup: Setup) -> Self {
-        let cluster = Cluster::start_with(ClusterOptions::memory(3)).await;
+        let cluster = Cluster::start_with(ClusterOptions::memory(setup.members)).await;
         let leader = cluster.leader().await;
         let mut others: Vec<_> = cluster.servers().ids().collect();
         others.sort_by_key(|it| (*it == leader) == setup.is_at_leader);
-        let member = others.pop().expect("there are three");
+        let member = others.pop().expect("there are several");
         let balancer = Arc::new(Balancer {
             network: cluster.network(),
             target: Mutex::new(Some(cluster.servers().address(member).clone())),
@@ -180,6 +183,23 @@ async fn the_removal_of_its_member_costs_a_holder_no_lock() {
             sleep(lease).await;
             assert_eq!(guard.state(), GuardState::Held, "{lease:?}, phase {phase}");
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_notices_its_removal_at_once_while_another_one_is_unreachable() {
+    for silent in 1..4 {
+        let setup = Setup {
+            members: 5,
+            ..AT_FOLLOWER
+        };
+        let scene = Scene::new(setup).await;
+        for link in scene.cluster.between(scene.member, scene.others[silent]) {
+            link.blackhole();
+        }
+        scene.remove_member().await;
+        sleep(SECOND / 10).await;
+        assert_eq!(scene.status().await.obstacle, Some(Obstacle::Removed));
     }
 }
 

@@ -88,14 +88,14 @@ export class Server {
   readonly #connections = new Set<Connection>();
   /** The latest is used first, as a load balancer may have tied older ones to a hung server. */
   #idle: Connection[] = [];
-  /** Since when each response on a connection has said that its server is not ready. */
-  readonly #refusingSince = new WeakMap<Connection, number>();
+  /** The times of each connection's latest responses, if those have all said "not ready". */
+  readonly #refusals = new WeakMap<Connection, { first: number; last: number }>();
 
   constructor(
     url: string,
     credentials: Credentials,
     hostOf: (name: string) => Host,
-    isOnlyUrl = false,
+    isOnlyUrl: boolean,
   ) {
     this.url = url;
     this.#isOnlyUrl = isOnlyUrl;
@@ -120,7 +120,7 @@ export class Server {
     let isAnswered = false;
     const body = connection.send(message).then((response) => {
       isAnswered = true;
-      // The old ones stay until now, as a balancer accepts no connection while no server is ready.
+      // The old ones stay until now, as a balancer forwards no new one while no server is ready.
       if (replaces) this.closeIdleConnections(0);
       if (this.#connections.has(connection)) this.#idle.push(connection);
       return this.#interpret(connection, request, response);
@@ -147,18 +147,21 @@ export class Server {
   #takeTurnToReplace(): boolean {
     const next = this.#idle.at(-1);
     if (next === undefined || !this.#isOnlyUrl) return false;
-    const since = this.#refusingSince.get(next);
-    if (since === undefined || now() - since < LONGEST_REFUSAL_MS) return false;
-    return this.#refusingSince.delete(next);
+    const refusals = this.#refusals.get(next);
+    if (refusals === undefined || refusals.last - refusals.first < LONGEST_REFUSAL_MS) return false;
+    this.#refusals.delete(next);
+    return true;
   }
 
   #interpret(connection: Connection, request: Request, response: Response): Body {
-    const since = this.#refusingSince.get(connection);
-    this.#refusingSince.delete(connection);
+    const earlier = this.#refusals.get(connection);
+    this.#refusals.delete(connection);
     try {
       return interpret(this.url, request, response);
     } catch (error) {
-      if (error instanceof NotReadyError) this.#refusingSince.set(connection, since ?? now());
+      if (error instanceof NotReadyError) {
+        this.#refusals.set(connection, { first: earlier?.first ?? now(), last: now() });
+      }
       throw error;
     }
   }

@@ -222,7 +222,7 @@ impl ServerList {
     }
 
     /// Dials `server` again if it keeps refusing requests, and no other one is connected. The old
-    /// connection stays until that succeeds, as a balancer accepts none while no server is ready.
+    /// connection stays until that succeeds, as a balancer forwards none while no server is ready.
     pub(super) fn redial_if_stuck(&self, server: &Arc<Connection>) {
         let is_another_way = |it: &Arc<Connection>| !Arc::ptr_eq(it, server) && it.open().is_some();
         if server.is_stuck_behind_balancer() && !self.all().iter().any(is_another_way) {

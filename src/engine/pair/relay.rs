@@ -162,15 +162,15 @@ impl Relaying {
     }
 }
 
-/// Warns for as long as a dial lasts beyond `limit`. The backup of a failed primary has taken over
-/// by then. But the primary has dialed its own stream, so that outlives a filter on its port.
+/// Warns for as long as a dial lasts beyond `limit`, which is longer than a failover takes. The
+/// primary has dialed its own stream, so a filter on its port causes no failover.
 async fn warn_while_unreachable(peer: &Peer, limit: Duration) -> Infallible {
     loop {
         sleep(limit).await;
         let address = &peer.address;
         let message = format!(
             "this backup cannot reach the primary's port at {address}, so it cannot relay its \
-             clients' requests: check the firewalls"
+             clients' requests: check the network and the firewalls"
         );
         if let Some(skipped) = peer.warnings.pass(&message) {
             tracing::warn!("{message}{skipped}");

@@ -14,7 +14,7 @@ use std::iter::once;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures::future::{join, join_all};
+use futures::future::{FutureExt as _, join_all, try_join};
 use tokio::time::timeout;
 
 use super::Shared;
@@ -68,8 +68,7 @@ impl Shared {
                 self.learn_members().await;
                 None
             } else {
-                let (answer, is_denied) = join(self.ask_leader(), self.learn_members()).await;
-                answer.or_else(|| is_denied.then(|| Err(self.why_denied())))
+                self.ask_peers().await
             };
             let Some(answer) = answer else { continue };
             let is_removed = answer == Err(Refused::Unknown(self.me));
@@ -158,9 +157,28 @@ impl Shared {
         }
     }
 
+    /// Asks the leader about this member, and learns the members from all peers meanwhile.
+    async fn ask_peers(&self) -> Option<Result<(), Refused>> {
+        // The news of a removal must not wait for a silent peer.
+        let asking = self.ask_leader().map(|answer| match answer {
+            Some(Err(removed @ Refused::Unknown(_))) => Err(removed),
+            answer => Ok(answer),
+        });
+        match try_join(asking, self.learn_members().map(Ok)).await {
+            Err(removed) => Some(Err(removed)),
+            Ok((None, is_denied)) => is_denied.then(|| Err(self.why_denied())),
+            Ok((answer, _)) => answer,
+        }
+    }
+
     /// Returns the leader's answer; none if no leader answers.
     async fn ask_leader(&self) -> Option<Result<(), Refused>> {
-        for address in self.others().into_iter().chain(once(self.address.clone())) {
+        let leader = self.raft_state.borrow().leader;
+        let leader = leader.filter(|_| self.hears_leader());
+        let first = leader.and_then(|it| self.addresses.of(it));
+        let mut others = self.others();
+        others.sort_by_key(|it| Some(it) != first.as_ref());
+        for address in others.into_iter().chain(once(self.address.clone())) {
             let answer = match self.ask_at(&address).await {
                 Some(Err(Refused::NotLeader {
                     leader: Some(leader),

@@ -43,7 +43,7 @@ pub(in crate::clerk) struct Live {
     is_broken: AtomicBool,
     /// Whether a probe has gone unanswered, and no reply has come since.
     is_suspect: AtomicBool,
-    /// When the server first said that it cannot serve, if it has served no request since.
+    /// Since when each reply has said that the server cannot serve.
     unready_since: Mutex<Option<Instant>>,
     status: SingleFlight<ServerStatus, AttemptError>,
     /// Which server of a pair this is, once a status has said so.
@@ -167,9 +167,7 @@ impl Live {
         }
         // A leader that is cut off does not refuse the calls that it has proposed, so only its
         // status tells.
-        if status.role == RoleName::Starting {
-            self.note_readiness(false);
-        }
+        self.note_readiness(status.role != RoleName::Starting);
         Ok(*status)
     }
 
