@@ -203,19 +203,37 @@ async fn a_member_notices_its_removal_at_once_while_another_one_is_unreachable()
     }
 }
 
-/// The manual's configuration does so after three checks, 500 ms apart.
-#[tokio::test(start_paused = true)]
-async fn a_holder_survives_a_cut_if_the_balancer_closes_its_connection() {
-    for setup in [AT_FOLLOWER, AT_LEADER] {
-        let scene = Scene::new(setup).await;
-        let guard = scene.clerk.acquire("x").await.expect("it is free");
-        sleep(2 * SECOND).await;
-        scene.cut_off(Proxy::blackhole);
+/// Whether a lock comes to be at risk when its member is cut off. The balancer calls
+/// `on_marked_down` after three checks, 500 ms apart, as in the manual's configuration.
+async fn is_at_risk_after_cut(setup: Setup, on_marked_down: fn(&Proxy)) -> bool {
+    let scene = Scene::new(setup).await;
+    let guard = scene.clerk.acquire("x").await.expect("it is free");
+    // The cut comes shortly before a renewal, when the least of the lease is left.
+    sleep(2 * SECOND).await;
+    scene.cut_off(Proxy::blackhole);
+    let balancing = async {
         scene.check_health(3 * SECOND / 2).await;
-        scene.cluster.front(scene.member).cut();
+        on_marked_down(scene.cluster.front(scene.member));
         sleep(setup.lease).await;
-        assert_eq!(guard.state(), GuardState::Held, "{setup:?}");
+    };
+    let at_risk = async {
+        while guard.state() == GuardState::Held {
+            sleep(SECOND / 100).await;
+        }
+    };
+    tokio::select! {
+        () = at_risk => true,
+        () = balancing => false,
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cut_puts_no_lock_at_risk_if_the_balancer_closes_its_connection() {
+    for setup in [AT_FOLLOWER, AT_LEADER] {
+        assert!(!is_at_risk_after_cut(setup, Proxy::cut).await, "{setup:?}");
+    }
+    let control = is_at_risk_after_cut(AT_FOLLOWER, |_| {}).await;
+    assert!(control, "a connection that stays puts the lock at risk");
 }
 
 async fn assert_recovery_from(fault: impl Fn(&Scene)) {
