@@ -106,9 +106,7 @@ impl Error {
         match self {
             Self::Acquire(error)
             | Self::WithLock(WithLockError::Acquire(error))
-            | Self::Once(OnceError::Acquire(error)) => {
-                matches!(error, AcquireError::TimedOut { .. })
-            }
+            | Self::Once(OnceError::Acquire(error)) => error.is_timeout(),
             _ => false,
         }
     }

@@ -205,12 +205,16 @@ async fn a_wait_that_has_run_out_is_a_timeout_in_every_error_but_an_outage_is_no
             .acquire()
             .await;
         let error = waited.expect_err("it is held");
-        let errors: [Error; 3] = [
-            WithLockError::from(error.clone()).into(),
-            OnceError::from(error.clone()).into(),
-            error.into(),
+        let of_work = WithLockError::from(error.clone());
+        let of_job = OnceError::from(error.clone());
+        let are_timeouts = [
+            of_work.is_timeout(),
+            of_job.is_timeout(),
+            error.is_timeout(),
         ];
-        errors.map(|it| it.is_timeout())
+        let errors: [Error; 3] = [of_work.into(), of_job.into(), error.into()];
+        assert_eq!(errors.map(|it| it.is_timeout()), are_timeouts);
+        are_timeouts
     };
     assert_eq!(are_timeouts().await, [true; 3]);
     pair.terminate_both().await;

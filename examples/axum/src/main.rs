@@ -9,7 +9,7 @@ use axum::Router;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::post;
-use lockservice::{AcquireError, Clerk, ClerkBuilder, LockGuard, Token, WithLockError};
+use lockservice::{Clerk, ClerkBuilder, LockGuard, Token};
 use tokio::net::TcpListener;
 
 #[tokio::main]
@@ -32,7 +32,7 @@ async fn settle(State(clerk): State<Clerk>, Path(account): Path<u64>) -> StatusC
     let work = async |guard: &LockGuard| book(account, guard.token()).await;
     match request.with_guard(work).await {
         Ok(()) => StatusCode::OK,
-        Err(WithLockError::Acquire(AcquireError::TimedOut { .. })) => StatusCode::CONFLICT,
+        Err(error) if error.is_timeout() => StatusCode::CONFLICT,
         Err(error) if error.was_begun() => StatusCode::INTERNAL_SERVER_ERROR,
         Err(_) => StatusCode::SERVICE_UNAVAILABLE,
     }

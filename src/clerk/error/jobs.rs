@@ -52,6 +52,12 @@ pub enum OnceError {
 }
 
 impl OnceError {
+    /// Whether the wait for the lock has run out; see [`AcquireError::is_timeout`].
+    #[must_use]
+    pub const fn is_timeout(&self) -> bool {
+        matches!(self, Self::Acquire(error) if error.is_timeout())
+    }
+
     /// Whether the job was begun.
     #[must_use]
     pub const fn was_begun(&self) -> bool {

@@ -115,6 +115,15 @@ pub enum AcquireError {
     HeldTooLong,
 }
 
+impl AcquireError {
+    /// Whether the wait has run out, because others held the lock. If no server has answered in
+    /// time, the error is [`Unavailable`](Self::Unavailable) instead.
+    #[must_use]
+    pub const fn is_timeout(&self) -> bool {
+        matches!(self, Self::TimedOut { .. })
+    }
+}
+
 impl From<LossReason> for AcquireError {
     fn from(reason: LossReason) -> Self {
         match reason {
@@ -200,6 +209,12 @@ pub enum WithLockError {
 }
 
 impl WithLockError {
+    /// Whether the wait for the lock has run out; see [`AcquireError::is_timeout`].
+    #[must_use]
+    pub const fn is_timeout(&self) -> bool {
+        matches!(self, Self::Acquire(error) if error.is_timeout())
+    }
+
     /// Whether the work was begun.
     #[must_use]
     pub const fn was_begun(&self) -> bool {

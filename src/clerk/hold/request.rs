@@ -135,13 +135,13 @@ impl Clerk {
     ///
     /// ```no_run
     /// # use std::time::Duration;
-    /// # use lockservice::{AcquireError, Clerk, Token, WithLockError};
+    /// # use lockservice::{Clerk, Token};
     /// # async fn book(token: Token) {}
     /// # async fn status(clerk: Clerk) -> u16 {
     /// let request = clerk.request("account/7").timeout(Duration::from_secs(2));
     /// match request.with_guard(async |guard| book(guard.token()).await).await {
     ///     Ok(()) => 200,
-    ///     Err(WithLockError::Acquire(AcquireError::TimedOut { .. })) => 409, // others hold it
+    ///     Err(error) if error.is_timeout() => 409, // others hold it
     ///     Err(error) if error.was_begun() => 500, // the lock was lost during the work
     ///     Err(_) => 503,
     /// }
@@ -285,7 +285,8 @@ impl LockRequest {
     /// [`AcquireError::TimedOut`] if the lock is held, and gives the servers 2 s to answer.
     ///
     /// The servers' answer to the request itself always takes at most
-    /// [`ClerkBuilder::timeout`](crate::clerk::ClerkBuilder::timeout).
+    /// [`ClerkBuilder::timeout`](crate::clerk::ClerkBuilder::timeout). A request that is cut off
+    /// from the servers while it is in the queue still ends as [`AcquireError::TimedOut`].
     pub const fn timeout(mut self, timeout: Duration) -> Self {
         self.terms.timeout = Some(timeout);
         self
