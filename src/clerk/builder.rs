@@ -107,7 +107,8 @@ impl ClerkBuilder {
     /// a call that waits behind them counts from the last answer.
     ///
     /// Too low, and calls fail during a failover; too high, and a caller learns late that no server
-    /// is there.
+    /// is there. If calls are too short to fail over, the clerk does so in the background. A new
+    /// clerk needs about 500 ms to connect past a hung server.
     ///
     /// Setting it, even to 10 s, also ends a job's [wait to record](super::OnceGuard::succeed) its
     /// success in an outage. The job may then run again.

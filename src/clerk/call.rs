@@ -8,7 +8,8 @@
 //!    server, until a reply or the deadline. In a pair that server is the backup, which relays the
 //!    request to a live primary, or has taken over and executes it. [`retry_policy`] decides when
 //!    to ask whom.
-//! 4. The server that replied gets the next call first.
+//! 4. The server that replied gets the next call first. If the call ends too soon for that,
+//!    [`health_check`] finds a server for the next call.
 //!
 //! Every attempt carries the same client, session and sequence number. A server that has executed
 //! an earlier attempt returns the recorded result, so the call runs at most once. A client cannot
@@ -22,6 +23,7 @@ pub(super) mod driven;
 mod error;
 mod failover;
 mod fast_path;
+mod health_check;
 mod in_flight;
 pub(super) mod orphans;
 mod retry_policy;
@@ -44,6 +46,7 @@ pub(super) use self::error::{AskError, FailedAttempts, Overload};
 pub(super) use self::failover::Failover;
 use self::failover::Reply;
 pub(super) use self::fast_path::Call;
+use self::health_check::Unanswered;
 pub(super) use self::in_flight::{CallPermit, Place};
 pub(super) use self::retry_policy::{RenewalState, RetryPolicy, admission_pause};
 pub(super) use self::sequence::{NumberedCall, OpenSession};
@@ -163,10 +166,12 @@ impl ServerList {
         event: impl FnOnce() -> F + Send,
     ) -> Result<Result<Answer, AskError>, F::Output> {
         let policy = RetryPolicy::call(self.hedge_delay, limit.deadline);
+        let unanswered = Unanswered::since(limit.now, self);
         if let Some((_, reply)) = &mut first {
             let late = policy.first_attempt_late(limit.now).min(limit.deadline);
             match timeout_at(late, &mut *reply).await {
                 Ok(Ok(answer)) => {
+                    unanswered.disarm();
                     self.note_answer();
                     return Ok(Ok(answer));
                 }
@@ -180,10 +185,14 @@ impl ServerList {
         if let Some((route, reply)) = first {
             failover.adopt_first_attempt(&route, reply);
         }
-        tokio::select! {
+        let result = tokio::select! {
             biased;
-            event = event() => Err(event),
-            result = Box::pin(failover.run()) => Ok(result.inspect(|_| self.note_answer())),
+            event = event() => return Err(event),
+            result = Box::pin(failover.run()) => result,
+        };
+        if !matches!(result, Err(AskError::Unanswered(_))) {
+            unanswered.disarm();
         }
+        Ok(result.inspect(|_| self.note_answer()))
     }
 }

@@ -6,6 +6,7 @@ mod discovery;
 mod failover;
 mod fake;
 mod guard;
+mod health_check;
 mod inspect;
 mod lazy;
 mod lists;

@@ -19,6 +19,7 @@ mod overload;
 mod partitions;
 mod recording;
 mod round_trips;
+mod short_calls;
 mod slow_commits;
 mod tarpc_facts;
 mod threads;

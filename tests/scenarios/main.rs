@@ -1,6 +1,7 @@
 //! The failures that users fear most, on real sockets, with the servers on threads of this process.
 //! The long outages of [`unplugged`] run in memory, on a paused clock.
 
+mod hung_primary;
 mod suite;
 mod unplugged;
 

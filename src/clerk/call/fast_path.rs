@@ -46,6 +46,18 @@ enum Stage<F, E: Future> {
     Over,
 }
 
+/// A call that has been sent.
+struct Sent<F, E: Future>(Stage<F, E>);
+
+impl<F, E: Future> Drop for Sent<F, E> {
+    fn drop(&mut self) {
+        // The slow path does the same for a call that is dropped later.
+        if let Stage::Queued { call, .. } = &self.0 {
+            call.permit.servers().check_health();
+        }
+    }
+}
+
 impl<F, E> Call<F>
 where
     F: FnOnce() -> E + Send + Unpin + 'static,
@@ -67,7 +79,7 @@ where
             .route()
             .filter(|_| late.min(deadline) > now + DRIVE_AFTER);
         let queued = route.and_then(|route| Some((route.live.enqueue(&self.request)?, route)));
-        Driven::unboxed(match queued {
+        Driven::unboxed(Sent(match queued {
             Some((reply, route)) => Stage::Queued {
                 call: self,
                 route,
@@ -75,7 +87,7 @@ where
                 was_polled: false,
             },
             None => Stage::Slow(started(self.slow(None))),
-        })
+        }))
     }
 
     /// Moves the call to the slow path, with the `first` attempt if the fast path has sent one.
@@ -91,7 +103,7 @@ where
     }
 }
 
-impl<F, E> Future for Stage<F, E>
+impl<F, E> Future for Sent<F, E>
 where
     F: FnOnce() -> E + Send + Unpin + 'static,
     E: Future<Output: Send> + Send + 'static,
@@ -99,8 +111,8 @@ where
     type Output = Outcome<E>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Outcome<E>> {
-        let failed = match &mut *self {
-            Self::Queued {
+        let failed = match &mut self.0 {
+            Stage::Queued {
                 call,
                 route,
                 reply,
@@ -108,6 +120,7 @@ where
             } => match reply.poll_unpin(cx).map(|it| route.live.received(it)) {
                 Poll::Ready(Ok(answer)) => {
                     call.permit.servers().note_answer();
+                    self.0 = Stage::Over;
                     return Poll::Ready(Ok(Ok(answer)));
                 }
                 Poll::Ready(Err(error)) => Some(error),
@@ -116,19 +129,19 @@ where
                 Poll::Pending if mem::replace(was_polled, true) => None,
                 Poll::Pending => return Poll::Pending,
             },
-            Self::Slow(slow) => return slow.poll_unpin(cx),
-            Self::Over => unreachable!("a stage is over only within this function"),
+            Stage::Slow(slow) => return slow.poll_unpin(cx),
+            Stage::Over => unreachable!("a call was polled after its end"),
         };
-        if let Self::Queued {
+        if let Stage::Queued {
             call, route, reply, ..
-        } = mem::replace(&mut *self, Self::Over)
+        } = mem::replace(&mut self.0, Stage::Over)
         {
             let live = route.live.clone();
             let reply = match failed {
                 Some(error) => ready(Err(error)).boxed(),
                 None => reply.map(move |it| live.received(it)).boxed(),
             };
-            *self = Self::Slow(call.slow(Some((route, reply))));
+            self.0 = Stage::Slow(call.slow(Some((route, reply))));
         }
         self.poll(cx)
     }

@@ -23,6 +23,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::backoff::jittered;
 use super::connection::{Connection, Dialer, Live};
+use super::health_check::HealthCheck;
 use super::retry_policy::RedialDelays;
 use super::send_queue::SendQueue;
 use super::single_flight::locked;
@@ -50,6 +51,7 @@ pub(in crate::clerk) struct ServerList {
     pub(in crate::clerk) moved: Notify,
     /// The connections over which sessions are closed after this list is disconnected.
     pub(in crate::clerk) successor: Reconnected,
+    pub(super) health_check: Mutex<HealthCheck>,
     discovers: bool,
     state: Mutex<State>,
     spares: OnceLock<AbortOnDropHandle<()>>,
@@ -114,6 +116,7 @@ impl ServerList {
             progress: Mutex::default(),
             moved: Notify::new(),
             successor: Reconnected::default(),
+            health_check: Mutex::default(),
             discovers,
             state: Mutex::default(),
             spares: OnceLock::new(),
@@ -132,6 +135,7 @@ impl ServerList {
             progress: Mutex::default(),
             moved: Notify::new(),
             successor: Reconnected::default(),
+            health_check: Mutex::default(),
             state: Mutex::default(),
             spares: OnceLock::new(),
             ..*self
@@ -167,6 +171,7 @@ impl ServerList {
         state.route = None;
         drop(state);
         self.spares.get().inspect(|it| it.abort());
+        *locked(&self.health_check) = HealthCheck::default();
         self.all().iter().for_each(|server| server.disconnect());
     }
 
@@ -282,11 +287,21 @@ impl ServerList {
         server: &Arc<Connection>,
     ) -> Option<(Arc<Live>, Arc<ServerStatus>)> {
         let live = self.connect(server, RedialDelays::CALL).await.ok()?;
+        let status = self.read_status_on(&live, server).await?;
+        Some((live, status))
+    }
+
+    /// Probes the connection `live` to a `server`, and learns the members from the reply.
+    pub(super) async fn read_status_on(
+        &self,
+        live: &Arc<Live>,
+        server: &Connection,
+    ) -> Option<Arc<ServerStatus>> {
         let status = live.probe(ATTEMPT_TIMEOUT).await?;
         if let Some(cluster) = status.cluster.filter(|_| self.discovers) {
             self.learn(cluster, &status, &server.addr);
         }
-        Some((live, status))
+        Some(status)
     }
 
     /// Replaces the learned servers by those of a status, unless a newer one is known: a member

@@ -92,6 +92,16 @@ impl AttemptError {
         matches!(self, Self::Dial(error) if **error == DialError::Rejected(Rejection::Busy))
     }
 
+    /// Whether a dial has failed without an answer from a server.
+    pub(in crate::clerk) fn is_unreachable(&self) -> bool {
+        use DialError::{Broken, NotAsked, Refused, Unreachable};
+        match self {
+            Self::NoConnection => true,
+            Self::Dial(it) => matches!(**it, Refused(_) | Unreachable(_) | NotAsked(_) | Broken(_)),
+            _ => false,
+        }
+    }
+
     /// Whether the two sides disagree on TLS. A handshake that broke or timed out does not count.
     fn is_tls_refusal(&self) -> bool {
         use DialError::{Rejected, Tls};

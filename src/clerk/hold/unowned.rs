@@ -41,7 +41,9 @@ impl Clerk {
     /// # Cancel safety
     ///
     /// Safe: the operation happens entirely or not at all, perhaps a little later; the clerk stays
-    /// usable.
+    /// usable. So a cancelled `lock` can take effect after a later `unlock` of this clerk, and the
+    /// lock then stays held. Under a time limit, use [`try_acquire`](Self::try_acquire), or spawn
+    /// the `lock` and await its answer before you unlock.
     pub async fn lock(
         &self,
         name: impl TryInto<LockName, Error: Into<NameError>>,

@@ -204,6 +204,10 @@ impl Fake {
         status.leader = status.servers.first().cloned();
     }
 
+    pub(super) fn report_cut_off(&self) {
+        self.script().status.cut_off = true;
+    }
+
     pub(super) fn status_requests(&self) -> usize {
         self.script().status_requests
     }

@@ -91,7 +91,7 @@ async fn the_session_is_closed_if_the_caller_leaves_while_the_list_is_checked() 
     assert!(matches!(pair.a.asked()[1], Request::CloseSession { .. }));
 }
 
-async fn with_full_backup() -> Pair {
+pub(super) async fn with_full_backup() -> Pair {
     let mut pair = Pair::down();
     pair.start(ServerId::A).await;
     let listener = pair.network.listen(pair.servers.address(ServerId::B)).await;

@@ -1,0 +1,110 @@
+//! What the checks after an unanswered call cost, and when they end. `tests/library/short_calls.rs`
+//! shows what they are for.
+
+use super::thundering_herd::with_full_backup;
+use super::*;
+
+const LIMIT: Duration = Duration::from_millis(100);
+
+async fn give_up_a_call(clerk: &Clerk) {
+    timeout(LIMIT, clerk.lock("x")).await.expect_err("no reply");
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_that_are_given_up_share_their_probes_and_answered_calls_cause_none() {
+    let pair = Pair::up().await;
+    let clerk = pair.clerk().await;
+    sleep(LIMIT).await;
+    let before = pair.a.status_requests();
+    for reply in [Reply::Yes, Reply::Late(LIMIT), Reply::Late(2 * HEDGE_DELAY)] {
+        pair.a.on_every_call(reply);
+        pair.b.on_every_call(Reply::Never);
+        assert_eq!(clerk.lock("x").await, Ok(true));
+    }
+    sleep(TIMEOUT).await;
+    assert_eq!(pair.a.status_requests(), before);
+    for _ in 0..40 {
+        give_up_a_call(&clerk).await;
+    }
+    sleep(2 * TIMEOUT).await;
+    // There are three probes during the 4 s of calls, and three after the last call.
+    assert_eq!(pair.a.status_requests(), before + 6);
+    assert_eq!(pair.b.status_requests(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_search_follows_only_a_short_call_and_backs_off_and_ends_with_the_clerk() {
+    let mut pair = Pair::up().await;
+    let network = Distant::new(&pair.network, |_, _| Duration::ZERO);
+    let clerk = pair.builder().network(network.clone()).connect().await;
+    let clerk = clerk.expect("an answer");
+    let dials_in_five_seconds = async || {
+        sleep(ATTEMPT_TIMEOUT).await;
+        network.dials().clear();
+        sleep(TIMEOUT / 2).await;
+        network.dials().len()
+    };
+    pair.kill().await;
+    clerk.lock("x").await.expect_err("nobody answers");
+    // The upkeep of spare connections may dial each server once.
+    assert!(dials_in_five_seconds().await <= 2);
+    give_up_a_call(&clerk).await;
+    assert!((4..=20).contains(&dials_in_five_seconds().await));
+    drop(clerk);
+    assert_eq!(dials_in_five_seconds().await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_search_ends_if_a_server_rejects_the_clerk() {
+    let pair = with_full_backup().await;
+    let clerk = pair.clerk().await;
+    pair.a.on_every_call(Reply::Never);
+    pair.a.set_role(RoleName::Starting);
+    give_up_a_call(&clerk).await;
+    sleep(TIMEOUT).await;
+    let probes = pair.a.status_requests();
+    sleep(TIMEOUT).await;
+    assert_eq!(pair.a.status_requests(), probes);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_search_leaves_a_primary_that_is_cut_off() {
+    let pair = Pair::up().await;
+    let clerk = pair.clerk().await;
+    pair.a.on_every_call(Reply::Never);
+    pair.a.report_cut_off();
+    give_up_a_call(&clerk).await;
+    sleep(HEDGE_DELAY).await;
+    assert_eq!(timeout(LIMIT, clerk.lock("x")).await, Ok(Ok(true)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_search_dials_a_balancer_again_if_its_server_stays_unready() {
+    let pair = Pair::up().await;
+    let builder = Clerk::builder("memory:a".parse().expect("an address"));
+    let clerk = builder
+        .network(Arc::new(pair.network.clone()))
+        .connect()
+        .await;
+    let clerk = clerk.expect("an answer");
+    pair.a.on_every_call(Reply::Never);
+    pair.a.set_role(RoleName::Starting);
+    give_up_a_call(&clerk).await;
+    sleep(ATTEMPT_TIMEOUT + LIMIT).await;
+    assert_eq!(pair.a.connections(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_check_keeps_no_replaced_connection_open() {
+    let pair = Pair::up().await;
+    let clerk = pair.clerk().await;
+    sleep(LIMIT).await;
+    let old = Arc::downgrade(&clerk.shared.servers.route().expect("connected").live);
+    let owners = old.strong_count();
+    pair.a.on_every_call(Reply::Never);
+    pair.a.set_role(None);
+    give_up_a_call(&clerk).await;
+    assert_eq!(clerk.lock("x").await, Ok(true));
+    sleep(LIMIT).await;
+    assert_eq!(old.strong_count(), owners);
+}
