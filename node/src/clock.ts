@@ -8,14 +8,19 @@
 
 import { uptime as systemUptime } from "node:os";
 import timers from "node:timers";
-import { callbackify } from "node:util";
 import { MessageChannel } from "node:worker_threads";
 
 /** The real timers, also if a test installs fake ones later. */
 export const { setTimeout, clearTimeout } = timers;
 
-/** Calls back by Node's own `process.nextTick`, which jest's fake timers do not replace. */
-const nextTick = callbackify(() => Promise.resolve());
+/**
+ * The real `process.nextTick`, unless a test has replaced it before this module was loaded. A fake
+ * may copy its name, but not its source.
+ */
+// eslint-disable-next-line @typescript-eslint/unbound-method -- only its source is read
+const nextTick = Function.prototype.toString.call(process.nextTick).startsWith("function nextTick(")
+  ? process.nextTick.bind(process)
+  : undefined;
 
 /** A smaller difference between two clocks is noise: `os.uptime()` has steps of 10 ms. */
 const SMALLEST_JUMP_MS = 50;
@@ -99,12 +104,13 @@ export function within<T>(limit: number, promise: Promise<T>): Promise<T | undef
 /** Resolves when all pending microtasks have run, and those that they queue. */
 export function afterMicrotasks(): Promise<void> {
   return new Promise((resolve) => {
-    // Sinon's fake timers replace even Node's own `process.nextTick`, but leave ports alone.
-    const { port1: fallback } = new MessageChannel();
-    fallback.once("close", resolve);
-    fallback.close();
-    nextTick(() => {
-      resolve();
-    });
+    if (nextTick !== undefined) {
+      nextTick(resolve);
+    } else {
+      // Fake timers leave ports alone. A port is the last resort, as Deno closes it too early.
+      const { port1 } = new MessageChannel();
+      port1.once("close", resolve);
+      port1.close();
+    }
   });
 }

@@ -5,10 +5,11 @@ import { readdirSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
+import { MessagePort } from "node:worker_threads";
 
 import { LockError } from "lockservice";
 
-import { adoptClock, now, shareClock } from "../src/clock";
+import { adoptClock, afterMicrotasks, now, shareClock } from "../src/clock";
 import { mock } from "./support/mock.mjs";
 import { PATIENCE, Program, temporaryDirectory, until } from "./support/programs.mjs";
 import { LONG_LEASE_MS } from "./support/servers.mjs";
@@ -79,6 +80,25 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
       console.log(result);
       await locks.close();`;
     assert.equal(await output(t, source), "granted");
+  },
+
+  async "a grant leaves nothing at a fake nextTick, installed before or after the import"(t) {
+    const source = `import { createRequire } from "node:module";
+      const require = createRequire(process.cwd() + "/");
+      const { nextTick } = process;
+      let calls = 0;
+      const fake = () => calls++;
+      process.nextTick = fake;
+      const late = new (require("lockservice").Client)({ timeoutMs: 60_000 });
+      process.nextTick = nextTick;
+      for (const client of [locks, late]) {
+        await client.request("a", () => undefined);
+        [process.nextTick, calls] = [fake, 0];
+        await client.request("a", () => undefined);
+        process.nextTick = nextTick;
+        console.log(calls);
+      }`;
+    assert.equal(await output(t, source), "0\n0");
   },
 
   async "a suspension of the machine counts against the lease"(t) {
@@ -195,6 +215,16 @@ test("a thread whose uptime begins later, as in Deno, reads the same clock", (t)
   t.after(() => delete process.versions.deno);
   adoptClock(shared);
   assert.equal(now(), time);
+});
+
+test("a grant waits for all microtasks although a port closes at once, as in Deno", async (t) => {
+  t.mock.method(MessagePort.prototype, "once", (_: string, listener: () => void) => {
+    queueMicrotask(listener);
+  });
+  let turns = 0;
+  const seen = afterMicrotasks().then(() => turns);
+  for (; turns < 20; turns++) await Promise.resolve();
+  assert.equal(await seen, 20);
 });
 
 test("`instanceof LockError` holds across `import` and `require`", () => {
