@@ -416,3 +416,47 @@ test("responses", { ...PATIENCE, concurrency: true }, async (t) => {
     sleep(100 * index).then(() => t.test(fact, body));
   await Promise.all(Object.entries(CASES).map(start));
 });
+
+test("reads that end before their hedge leave a hung server", PATIENCE, async (t) => {
+  const hung = await mock(t);
+  const next = await mock(t, { observe: () => [200, '{"version": "1"}'] });
+  const servers = failover([hung.url, next.url]);
+  const read = { method: "GET", path: "/", expects: ["version"], deadline: Infinity } as const;
+  await assert.rejects(servers.call({ ...read, signal: AbortSignal.timeout(250) }));
+  await until(() => hung.dropped.length > 0);
+  const aborter = new AbortController();
+  void servers.call({ ...read, signal: aborter.signal }).catch(() => undefined);
+  await until(() => hung.steps.length + next.steps.length > 1);
+  aborter.abort();
+  assert.deepEqual(next.steps, ["observe"]);
+});
+
+test("a late response or a cancelled wait is no reason to leave a server", PATIENCE, async (t) => {
+  const [slow, next] = [await mock(t), await mock(t)];
+  const servers = failover([slow.url, next.url]);
+  for (const wait of [0, 60_000]) {
+    const aborter = new AbortController();
+    t.mock.timers.enable({ apis: ["setTimeout"] });
+    const answered = new Promise((onLate) => {
+      servers.call({ ...RENEWAL, wait, signal: aborter.signal, onLate }).catch(() => {
+        if (wait > 0) onLate(undefined);
+      });
+    });
+    aborter.abort();
+    await answered;
+    t.mock.timers.tick(60_000);
+    t.mock.timers.reset();
+    await servers.call(RENEWAL);
+    assert.deepEqual(next.steps, []);
+  }
+});
+
+test("a server that has answered a hedge stays the first", PATIENCE, async (t) => {
+  const first = await mock(t, { renew: (count) => (count === 1 ? undefined : RENEWED) });
+  const servers = failover([first.url, (await mock(t, { renew: () => [500, ""] })).url]);
+  servers.timing.hedgeDelay = 100;
+  await servers.call(RENEWAL);
+  await until(() => first.dropped.length > 0);
+  servers.timing.hedgeDelay = PATIENCE.timeout;
+  assert.equal((await servers.call(RENEWAL)).isRepeated, false);
+});

@@ -108,6 +108,11 @@ export class Servers {
     if (start > 0) this.#all = [...this.#all.slice(start), ...this.#all.slice(0, start)];
   }
 
+  /** Makes `server` the last that calls ask. */
+  avoid(server: Server): void {
+    this.#all = [...this.#all.filter((it) => it !== server), server];
+  }
+
   /** Returns whether the budget has room for a connection to `server`, and tries to make some. */
   makeRoom(server: Server): boolean {
     const open = this.#all.reduce((sum, it) => sum + it.connections, 0);
@@ -170,12 +175,19 @@ class Failover {
     const outcome = await ended;
     signal?.removeEventListener("abort", this.#giveUp);
     // Dropping an attempt closes its connection, which the next renewal may need.
-    for (const { drop, sentAt } of this.#open) {
-      setTimeout(drop, wait > 0 ? 0 : Math.max(sentAt + OVERDUE_MS - now(), 0));
+    for (const attempt of this.#open) {
+      if (wait > 0) setTimeout(attempt.drop, 0);
+      else setTimeout(this.#dropOverdue, Math.max(attempt.sentAt + OVERDUE_MS - now(), 0), attempt);
     }
     if (outcome instanceof Error) throw outcome;
     return outcome;
   }
+
+  /** Calls that all end before their hedge would otherwise never leave a hung server. */
+  readonly #dropOverdue = (attempt: Attempt): void => {
+    if (this.#hedges === 0 && this.#open.has(attempt)) this.#servers.avoid(attempt.server);
+    attempt.drop();
+  };
 
   /** Returns whether the server has answered or refused it, rather than the client dropped it. */
   async #attempt(server: Server, request: Request, reuse: Reuse): Promise<boolean> {
