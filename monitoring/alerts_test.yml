@@ -115,3 +115,18 @@ tests:
         exp_samples:
           - { labels: '{alertname="LockdDown"}', value: 1 }
           - { labels: '{alertname="LockdNobodyLeads"}', value: 1 }
+
+  - name: empty sessions that expire are no lost clients, unless the server cannot tell them apart
+    interval: 1m
+    input_series:
+      - { series: 'lockd_sessions_expired_total{job="lockd", instance="scripts"}', values: "0+12x10" }
+      - { series: 'lockd_sessions_lost_total{job="lockd", instance="scripts"}', values: "0x10" }
+      - { series: 'lockd_sessions_expired_total{job="lockd", instance="crashes"}', values: "0+12x10" }
+      - { series: 'lockd_sessions_lost_total{job="lockd", instance="crashes"}', values: "0+3x10" }
+      - { series: 'lockd_sessions_expired_total{job="lockd", instance="old"}', values: "0+12x10" }
+    promql_expr_test:
+      - expr: 'count by (instance) (ALERTS{alertname="LockdClientsLost"})'
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{instance="crashes"}', value: 1 }
+          - { labels: '{instance="old"}', value: 1 }

@@ -70,6 +70,8 @@ pub struct Metrics {
     pub probes: Counters,
     /// Sessions that the leader closed because their clients were silent.
     pub sessions_expired: Counter,
+    /// Sessions that expired while they held locks or waited for some.
+    pub sessions_lost: Counter,
     /// Locks that were taken from their holders.
     pub locks_broken: Counter,
     /// How long clients waited for owned locks.
@@ -97,6 +99,7 @@ impl Default for Metrics {
             role_changes: Counters::new(&ROLE_CHANGES),
             probes: Counters::new(&["answered", "refused", "broken", "silent"]),
             sessions_expired: Counter::default(),
+            sessions_lost: Counter::default(),
             locks_broken: Counter::default(),
             waits: Histogram::of_locks(),
             holds: Histogram::of_locks(),

@@ -64,6 +64,7 @@ fn from(f: &mut fmt::Formatter<'_>, address: &ClientAddress) -> fmt::Result {
 #[derive(Debug, Default)]
 pub(crate) struct Expiries {
     count: usize,
+    lost: usize,
     owner: Option<SessionOwner>,
 }
 
@@ -77,6 +78,7 @@ impl Expiries {
                 .is_some_and(|it| it.next_seq == seen)
         {
             self.count += 1;
+            self.lost += usize::from(machine.queue_entries_of(session) > 0);
             if self.owner.is_none() {
                 self.owner = SessionOwner::of_session(machine, session);
             }
@@ -84,8 +86,8 @@ impl Expiries {
     }
 
     pub(crate) fn into_event(self) -> Option<LeaderEvent> {
-        let Self { count, owner } = self;
-        (count > 0).then_some(LeaderEvent::SessionsExpired { count, owner })
+        let Self { count, lost, owner } = self;
+        (count > 0).then_some(LeaderEvent::SessionsExpired { count, lost, owner })
     }
 }
 
@@ -123,6 +125,8 @@ pub enum LeaderEvent {
     SessionsExpired {
         /// The number of sessions.
         count: usize,
+        /// How many of them held locks or waited for some.
+        lost: usize,
         /// The first of them that held locks or waited for some.
         owner: Option<SessionOwner>,
     },
@@ -190,7 +194,7 @@ impl fmt::Display for LeaderEvent {
                  % were used",
                 limit_of(*resource)
             ),
-            Self::SessionsExpired { count, owner } => {
+            Self::SessionsExpired { count, owner, .. } => {
                 write!(f, "closed {count} sessions whose clients had gone silent")?;
                 let mut owner = owner.iter();
                 owner.try_for_each(|owner| write!(f, ", among them {owner}"))

@@ -386,6 +386,11 @@ fn counts(output: &mut Output<'_, '_>) -> fmt::Result {
         |server| vec![(vec![], server.metrics.sessions_expired.count() as f64)],
     )?;
     output.counters(
+        "lockd_sessions_lost",
+        "Sessions that expired while they held locks or waited for some.",
+        |server| vec![(vec![], server.metrics.sessions_lost.count() as f64)],
+    )?;
+    output.counters(
         "lockd_locks_broken",
         "Locks that somebody took from their holders.",
         |server| vec![(vec![], server.metrics.locks_broken.count() as f64)],

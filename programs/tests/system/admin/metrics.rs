@@ -244,6 +244,16 @@ async fn a_server_that_was_stopped_is_not_ready_until_it_is_confirmed() {
 }
 
 #[tokio::test]
+async fn a_holder_that_vanishes_counts_as_a_lost_session() {
+    let mut pair = Group::pair();
+    pair.start_all().await;
+    let builder = Clerk::builder(pair.servers()).timeout(TIMEOUT);
+    acquire_and_vanish(builder.lease(Duration::from_secs(2)), "a").await;
+    let is_lost = async || scrape(&pair, 0).await["lockd_sessions_lost_total"] > 0.0;
+    wait_until("the session expires", TIMEOUT, is_lost).await;
+}
+
+#[tokio::test]
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn rare_events_are_counted_too() {
     let denying = Group::pair();
