@@ -359,6 +359,13 @@ impl<T> Leader<T> {
         self.waits.renew_all(now);
     }
 
+    /// Makes up for an `outage` of the majority that has just ended.
+    #[cfg(feature = "quorum")]
+    pub(crate) fn discount_outage(&mut self, outage: Duration, now: Now) {
+        self.leases.discount_outage(outage, now);
+        self.waits.discount_outage(outage, now);
+    }
+
     /// Returns the event to report about limits after a command was applied, or refused for lack of
     /// a resource.
     pub(crate) fn note_usage(

@@ -59,3 +59,32 @@ async fn a_dead_holders_lock_ends_on_slow_disks_under_load() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_second_stall_of_the_followers_disks_only_extends_a_dead_holders_lease() {
+    const STALL: Duration = Duration::from_secs(7);
+    /// A follower confirms renewals until a write has taken three election timeouts.
+    const TOLERATED: Duration = Duration::from_secs(3);
+    let cluster = Cluster::start_with(ClusterOptions::memory(3)).await;
+    let leader = cluster.leader().await;
+    let set_sync_time = |time| {
+        for follower in cluster.servers().ids().filter(|it| *it != leader) {
+            cluster.set_sync_time_of(follower, time);
+        }
+    };
+    let clerk = cluster.clerk().await;
+    let _guard = dead_holder(&cluster).await;
+    for _ in 0..2 {
+        sleep(LEASE / 2).await;
+        set_sync_time(STALL);
+        let recover = async {
+            sleep(STALL).await;
+            set_sync_time(Duration::ZERO);
+        };
+        let (written, ()) = tokio::join!(clerk.lock("other"), recover);
+        written.expect("the stall ends");
+    }
+    let rest = (LEASE / 2).saturating_sub(TOLERATED);
+    let waited = time_until_free(&cluster).await;
+    assert!((rest..LEASE / 2).contains(&waited), "{waited:?}");
+}

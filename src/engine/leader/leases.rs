@@ -39,6 +39,8 @@ struct LeaseTimer {
     lease: Duration,
     renewed: Now,
     due: Now,
+    /// Whether an outage has restarted the lease since its client last renewed it.
+    is_restarted: bool,
 }
 
 impl Leases {
@@ -57,6 +59,7 @@ impl Leases {
             lease,
             renewed,
             due,
+            is_restarted: false,
         };
         if let Some(earlier) = self.sessions.insert(session_id, session) {
             self.deadlines.remove(earlier.due, session_id);
@@ -70,6 +73,7 @@ impl Leases {
             return false;
         };
         session.renewed = now;
+        session.is_restarted = false;
         if mem::replace(&mut session.lease, lease) > lease {
             self.deadlines.remove(session.due, session_id);
             session.due = now.after(lease);
@@ -87,6 +91,19 @@ impl Leases {
     pub(super) fn extend_all(&mut self, pause: Duration) {
         for session in self.sessions.values_mut() {
             session.renewed = session.renewed.after(pause);
+        }
+    }
+
+    /// Restarts each lease after an outage, as its client may not try again until its next renewal
+    /// is due. Further outages only extend it, or they could keep a dead holder's lock for ever.
+    #[cfg(feature = "quorum")]
+    pub(super) fn discount_outage(&mut self, outage: Duration, now: Now) {
+        for session in self.sessions.values_mut() {
+            session.renewed = if mem::replace(&mut session.is_restarted, true) {
+                session.renewed.after(outage).min(now)
+            } else {
+                now
+            };
         }
     }
 

@@ -107,8 +107,9 @@ pub(super) enum Input<T> {
         round: Round,
         is_leader: bool,
     },
-    /// Whether a majority is connected to this leader, and has answered it lately.
-    Majority { is_followed: bool },
+    /// Whether a majority is connected to this leader, and has answered it lately. Its loss shows
+    /// up to `lag` late.
+    Majority { is_followed: bool, lag: Duration },
     /// This member is about to hand over, once [`Core::is_checkpointing`] is false.
     Checkpoint,
     /// The time of [`Core::next_wake`] has come.
@@ -337,9 +338,9 @@ impl<T> Core<T> {
                     leadership.confirmed(round, is_leader, effects);
                 }
             }
-            Input::Majority { is_followed } => {
+            Input::Majority { is_followed, lag } => {
                 if let Role::Leading(leadership) = &mut self.role {
-                    leadership.note_majority(now, is_followed);
+                    leadership.note_majority(now, is_followed, lag);
                 }
             }
             Input::Checkpoint => {

@@ -163,9 +163,11 @@ impl Driver {
         let Some(consensus) = self.sources.consensus.get().filter(|_| is_due) else {
             return Ok(());
         };
-        self.majority_due = now.after(consensus.timeouts().heartbeat);
+        let timeouts = consensus.timeouts();
+        self.majority_due = now.after(timeouts.heartbeat);
         let is_followed = consensus.progress().is_followed() && consensus.has_connected_majority();
-        self.step(Input::Majority { is_followed })
+        let lag = timeouts.contact + timeouts.heartbeat;
+        self.step(Input::Majority { is_followed, lag })
     }
 
     /// Waits for a message or the timer.

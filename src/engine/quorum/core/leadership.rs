@@ -26,7 +26,7 @@ const TICK: Duration = Duration::from_millis(100);
 /// 250 ms: a busy machine is rarely as late.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// The return of a majority after this long restarts all leases. Slow disks and lost packets
+/// The return of a majority after this long prolongs all leases. Slow disks and lost packets
 /// cause shorter gaps again and again, which must not keep a dead holder's lock for ever.
 const OUTAGE: Duration = Duration::from_secs(2);
 
@@ -136,14 +136,14 @@ impl<T> Leadership<T> {
         }
     }
 
-    /// Notes whether a majority follows this leader.
-    pub(super) fn note_majority(&mut self, now: Now, is_followed: bool) {
+    /// Notes whether a majority follows this leader. Its loss shows up to `lag` late.
+    pub(super) fn note_majority(&mut self, now: Now, is_followed: bool, lag: Duration) {
         if !is_followed {
             self.unfollowed_since.get_or_insert(now);
         } else if let Some(since) = self.unfollowed_since.take()
             && now.since(since) >= OUTAGE
         {
-            self.leader.renew_all(now);
+            self.leader.discount_outage(now.since(since) + lag, now);
         }
     }
 

@@ -6,6 +6,8 @@ use super::world::{World, id};
 use super::{A, B, LEASE};
 use crate::engine::leader::LeaderEvent;
 use crate::engine::quorum::core::Input;
+use crate::engine::report::report_leader;
+use crate::metrics::Metrics;
 use crate::service::{Answer, Refusal, Request};
 use crate::types::{Retention, Seq, SessionId};
 
@@ -186,10 +188,12 @@ fn a_handover_does_not_shorten_a_retention_that_is_being_renewed() {
 }
 
 fn without_majority(world: &mut World, time: Duration) {
-    world.step(A, Input::Majority { is_followed: false });
+    let lag = SECOND;
+    let majority = |is_followed| Input::Majority { is_followed, lag };
+    world.step(A, majority(false));
     world.pass(time);
     assert_eq!(world.uncommitted(), 0, "nothing expires");
-    world.step(A, Input::Majority { is_followed: true });
+    world.step(A, majority(true));
 }
 
 #[test]
@@ -199,6 +203,29 @@ fn a_lease_restarts_when_a_majority_returns() {
         without_majority(&mut world, outage);
         assert_ends_after(&mut world, LEASE);
     }
+}
+
+#[test]
+fn further_outages_extend_a_lease_by_their_length_and_lag_but_not_beyond_a_restart() {
+    for (between, rest) in [(3 * SECOND, 4 * SECOND), (INSTANT, LEASE)] {
+        let (mut world, _) = holding_x();
+        for _ in 0..4 {
+            run(&mut world, between);
+            without_majority(&mut world, 2 * LEASE);
+        }
+        assert_ends_after(&mut world, rest);
+    }
+}
+
+#[test]
+fn the_first_outage_after_each_renewal_restarts_a_lease() {
+    let (mut world, session) = holding_x();
+    for _ in 0..2 {
+        keep_alive(&mut world, session);
+        run(&mut world, LEASE / 2);
+        without_majority(&mut world, 2 * SECOND);
+    }
+    assert_ends_after(&mut world, LEASE);
 }
 
 #[test]
@@ -225,9 +252,25 @@ fn an_expiry_is_reported_only_when_it_is_applied() {
             reports,
             [LeaderEvent::SessionsExpired {
                 count: 1,
+                lost: 1,
                 owner: Some(_)
             }]
         ),
         "{reports:?}"
     );
+}
+
+#[test]
+fn only_sessions_that_held_or_waited_count_as_lost() {
+    let (mut world, _) = holding_x();
+    let (waiter, seq) = world.open_leased(A, LEASE);
+    world.acquire_as(A, waiter, seq, "x");
+    let _empty = world.open_leased(A, LEASE);
+    run(&mut world, LEASE);
+    let metrics = Metrics::default();
+    for event in &world.reports {
+        report_leader(event, &metrics);
+    }
+    assert_eq!(metrics.sessions_expired.count(), 3);
+    assert_eq!(metrics.sessions_lost.count(), 2);
 }
