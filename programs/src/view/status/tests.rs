@@ -68,6 +68,37 @@ fn a_pair_is_whole_with_a_primary_and_a_backup_in_one_view_and_no_doubt() {
 }
 
 #[test]
+fn a_whole_pair_is_at_risk_if_no_isolation_address_answers_one_of_its_servers() {
+    let addresses = |answers: &[bool]| {
+        let address = |answers: &bool| {
+            let json = json!({"address": "router:9", "problem": (!answers).then_some("timeout")});
+            serde_json::from_value(json).expect("an address")
+        };
+        answers.iter().map(address).collect()
+    };
+    for (at_a, at_b, expected) in [
+        (&[][..], &[][..], "it survives the loss of either server"),
+        (&[false, true], &[true], "it survives the loss of either"),
+        (
+            &[true],
+            &[false, false],
+            "answers B, so the loss of A's host",
+        ),
+        (&[false], &[], "answers A, so the loss of B's host"),
+        (&[false], &[false], "the loss of either server's host"),
+    ] {
+        let status = ClusterStatus::new(&pair(|a, b| {
+            a.isolation_addresses = addresses(at_a);
+            b.isolation_addresses = addresses(at_b);
+        }));
+        let verdict = status.verdict();
+        assert!(verdict.starts_with("The pair is whole"), "{verdict}");
+        assert!(verdict.contains(expected), "{verdict}");
+        assert!(status.is_whole() && status.serves() && status.reason.is_none());
+    }
+}
+
+#[test]
 fn the_json_of_a_server_names_all_that_is_known_of_it() {
     let json = ClusterStatus::new(&pair(|_, _| {}))
         .json()

@@ -38,6 +38,14 @@ fn isolation_warnings(of: &ServerLine) -> impl Iterator<Item = String> {
     silent.map(|it| format!("At {}, {}.", of.server, escaped(&it.to_string())))
 }
 
+/// Whether a server has isolation addresses, and none of them answers it.
+fn reaches_no_isolation_address(server: &ServerLine) -> bool {
+    server.state.as_ref().is_some_and(|state| {
+        let addresses = &state.isolation_addresses;
+        !addresses.is_empty() && addresses.iter().all(|it| it.problem.is_some())
+    })
+}
+
 impl ClusterStatus {
     /// Whether no server runs at all.
     pub(crate) fn is_nobody_there(&self) -> bool {
@@ -122,7 +130,9 @@ impl ClusterStatus {
             return format!("Not a {group}: {mix}.");
         }
         if self.whole && self.servers.len() > 1 {
-            return format!("The {group} is whole: it survives the loss of {any} server.");
+            return self.isolation_risk().unwrap_or_else(|| {
+                format!("The {group} is whole: it survives the loss of {any} server.")
+            });
         }
         let verdict = if self.is_full() {
             "The state of the servers is unknown: `--max-connections` is reached."
@@ -134,6 +144,23 @@ impl ClusterStatus {
             self.pair_verdict()
         };
         verdict.to_owned()
+    }
+
+    /// The verdict on a whole pair, if a server could not replace a peer whose host is lost.
+    fn isolation_risk(&self) -> Option<String> {
+        let [a, b] = &self.servers[..] else {
+            return None;
+        };
+        let (survivor, lost) = match [a, b].map(reaches_no_isolation_address) {
+            [false, false] => return None,
+            [true, false] => (a.server.as_str(), b.server.as_str()),
+            [false, true] => (b.server.as_str(), a.server.as_str()),
+            [true, true] => ("its servers", "either server"),
+        };
+        Some(format!(
+            "The pair is whole, but at risk: no isolation address answers {survivor}, so the loss \
+             of {lost}'s host would stop the service."
+        ))
     }
 
     fn verdict_without_reply(&self) -> &'static str {

@@ -174,14 +174,19 @@ const announce = (id, text) => {
   if (byId(id).textContent !== made.textContent) byId(id).replaceChildren(made);
 };
 
-const showBanner = (state, verdict, messages) => {
+// Such a server cannot replace a peer whose host is lost.
+const reachesNoIsolationAddress = ({ isolation_addresses: addresses = [] }) =>
+  addresses.length > 0 && addresses.every((it) => it.problem !== null);
+
+const showBanner = (state, verdict, messages, isAtRisk = false) => {
   const count = search.deadlocks.length;
-  byId("banner").dataset.state = count && state === "whole" ? "degraded" : state;
+  byId("banner").dataset.state = (count || isAtRisk) && state === "whole" ? "degraded" : state;
   announce("alarm", count ? `${count} possible deadlock${count > 1 ? "s" : ""}.` : "");
   announce("verdict", verdict);
   const incomplete = "The search for deadlocks was incomplete: too many locks or waiters.";
   reconcile(byId("messages"), items(messages.concat(search.truncated ? incomplete : [])));
-  const health = { whole: "whole", degraded: "NOT whole", broken: "NOT serving" }[state];
+  const whole = isAtRisk ? "at risk" : "whole";
+  const health = { whole, degraded: "NOT whole", broken: "NOT serving" }[state];
   document.title = `${count ? "possible deadlock - " : ""}${health} - lockd`;
 };
 
@@ -189,7 +194,7 @@ const showStatus = (status) => {
   const messages = status.messages.slice();
   const verdict = messages.pop();
   const state = status.whole ? "whole" : status.serves ? "degraded" : "broken";
-  showBanner(state, verdict, messages);
+  showBanner(state, verdict, messages, status.servers.some(reachesNoIsolationAddress));
   const isCluster = status.servers.some((it) => it.member);
   byId("server-title").textContent = isCluster ? "Member" : "Server";
   byId("view-title").textContent = isCluster ? "Term" : "View";
