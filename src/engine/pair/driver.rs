@@ -449,12 +449,11 @@ impl Driver {
         tokio::spawn(timeout(time_limit, async move {
             // A lost announcement does no harm: the next probe discovers the higher view too.
             let connection = peer.connect("a view announcement", 1).await.ok()?;
-            let client = ReplicationClient::from(connection.client);
-            tokio::select! {
-                biased;
-                result = client.announce_view(without_deadline(), view) => result.ok(),
-                () = connection.running => None,
-            }
+            let announced = connection.call_once(|client| async move {
+                let client = ReplicationClient::from(client);
+                client.announce_view(without_deadline(), view).await
+            });
+            announced.await.ok()
         }));
     }
 

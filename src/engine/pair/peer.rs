@@ -1,7 +1,16 @@
 //! Connections to the other server of the pair.
+//!
+//! A TLS handshake with large certificates needs full-sized packets. In an MTU black hole, a probe
+//! would then find a running peer silent, and both servers would serve. So a slow dial is hedged by
+//! one with small segments. Small segments alone would not do: TCP's initial window counts
+//! segments, so they can cost more round trips, for which a distant pair has no time.
+
+#[cfg(test)]
+pub(super) mod tests;
 
 use std::convert::Infallible;
 use std::io;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -20,6 +29,9 @@ use crate::throttle::Warnings;
 use crate::transport::{Addr, Fingerprint, Network, Redial, SmallSegments, Stream};
 use crate::types::ServerId;
 
+/// The delay before an unreachable address is dialed again.
+pub(super) const RETRY: Duration = Duration::from_millis(50);
+
 /// How this server reaches its peer.
 #[derive(Debug, Clone)]
 pub(super) struct Peer {
@@ -35,6 +47,8 @@ pub(super) struct Peer {
     pub(super) metrics: Arc<Metrics>,
     /// Whether to use a small TCP segment size, because of an MTU black hole.
     pub(super) small_segments: bool,
+    /// How long a dial may take before one with small segments begins beside it.
+    hedge_delay: Duration,
     pub(super) versions: Arc<PairVersions>,
     pub(super) round_trip: Arc<RoundTrip>,
     /// They tell the peer's failure from the loss of this server's own network.
@@ -65,9 +79,30 @@ pub(super) struct Connection {
     pub(super) running: BoxFuture<'static, ()>,
 }
 
+impl Connection {
+    /// Makes one call, and closes the connection.
+    pub(super) async fn call_once<F: Future>(
+        self,
+        call: impl FnOnce(Batcher<ReplicationRequest>) -> F,
+    ) -> F::Output {
+        let mut answer = pin!(call(self.client));
+        tokio::select! {
+            biased;
+            answer = &mut answer => answer,
+            // A retired peer's answer arrives together with the end of the connection. If there was
+            // no answer, the call fails at once.
+            () = self.running => answer.await,
+        }
+    }
+}
+
 /// Repeats dials often enough for a probe to survive the loss of several initial packets.
 pub(super) fn redialing(network: Arc<dyn Network>, peer_timeout: Duration) -> Redial {
-    Redial::new(network, peer_timeout / 8)
+    Redial::new(network, redial_delay(peer_timeout))
+}
+
+fn redial_delay(peer_timeout: Duration) -> Duration {
+    peer_timeout / 8
 }
 
 impl Peer {
@@ -86,6 +121,7 @@ impl Peer {
             warnings: config.warnings.clone(),
             metrics: config.metrics.clone(),
             small_segments: false,
+            hedge_delay: redial_delay(config.timing.peer_timeout),
             versions: Arc::default(),
             round_trip: Arc::default(),
             isolation_addresses: config.isolation_addresses.clone(),
@@ -133,16 +169,27 @@ impl Peer {
 
     /// Dials the peer, and returns the stream and the version of the protocol on it.
     pub(super) async fn dial(&self) -> Result<(Stream, u16), DialError> {
+        let small = SmallSegments(self.network.clone());
+        if self.small_segments {
+            return self.dial_over(&small).await;
+        }
+        let hedge = async {
+            sleep(self.hedge_delay).await;
+            self.dial_over(&small).await
+        };
+        tokio::select! {
+            biased;
+            dialed = self.dial_over(&*self.network) => dialed,
+            // The hedge's failure must not end a dial that may yet succeed, or prove silence.
+            Ok(dialed) = hedge => Ok(dialed),
+        }
+    }
+
+    async fn dial_over(&self, network: &dyn Network) -> Result<(Stream, u16), DialError> {
         let purpose = Purpose::Peer {
             from: self.me,
             servers: self.servers,
             run: self.run,
-        };
-        let small = SmallSegments(self.network.clone());
-        let network: &dyn Network = if self.small_segments {
-            &small
-        } else {
-            &*self.network
         };
         let (stream, version) = dial_for_relay(network, &self.address, purpose).await?;
         self.versions.note_peer(version);
@@ -151,27 +198,18 @@ impl Peer {
 
     /// Logs why a connection ended, unless the peer closed it.
     pub(super) fn warn_of_end(&self, what: &'static str, ended: io::Result<()>) {
+        use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
         let Err(error) = ended else { return };
+        // A peer that retires closes its stream without TLS's `close_notify`, and its host resets
+        // the stream if a frame is unread. The core reports the end of a stream in any case.
+        if matches!(error.kind(), UnexpectedEof | ConnectionReset | BrokenPipe) {
+            return tracing::debug!("the other server closed the connection for {what}: {error}");
+        }
         let address = &self.address;
         let message =
             format!("the connection to the other server at {address}, for {what}, broke: {error}");
         if let Some(skipped) = self.warnings.pass(&message) {
             tracing::warn!("{message}{skipped}");
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn one_slow_probe_does_not_raise_the_round_trip_time_but_two_do() {
-        let round_trip = RoundTrip::default();
-        let estimates = [2, 700, 40].map(|millis| {
-            round_trip.record(Duration::from_millis(millis));
-            round_trip.estimate().as_millis()
-        });
-        assert_eq!(estimates, [2, 2, 40]);
     }
 }

@@ -23,16 +23,13 @@ use tarpc::client::RpcError;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::core::ProbeResult;
-use super::peer::{Connection, Peer};
+use super::peer::{Peer, RETRY};
 use crate::engine::pair::protocol::{
     PeerInfo, PeerState, ReplicationClient, ReplicationRequest, SERVED_VERSION,
 };
 use crate::rpc::{Batcher, DialError, Rejection, without_deadline};
 use crate::service::Obstacle;
 use crate::types::View;
-
-/// The delay before an unreachable address is dialed again.
-const RETRY: Duration = Duration::from_millis(50);
 
 /// The request to the peer.
 #[derive(Debug, Clone, Copy)]
@@ -90,7 +87,7 @@ pub(super) async fn ask(peer: &Peer, request: ProbeRequest) -> ProbeResult {
                 continue;
             }
         }
-        let Connection { client, running } = match peer.connect("a probe", 1).await {
+        let connection = match peer.connect("a probe", 1).await {
             Ok(connection) => connection,
             Err(DialError::Refused(_)) => return ProbeResult::Refused,
             Err(DialError::Unreachable(_)) => {
@@ -118,12 +115,8 @@ pub(super) async fn ask(peer: &Peer, request: ProbeRequest) -> ProbeResult {
             }
         };
         let sent = Instant::now();
-        let answer = tokio::select! {
-            biased;
-            answer = request.send(client) => answer.ok(),
-            () = running => None,
-        };
-        if answer.is_some() {
+        let answer = connection.call_once(|client| request.send(client)).await;
+        if answer.is_ok() {
             peer.round_trip.record(sent.elapsed());
         }
         return answer.map_or(ProbeResult::Broken, ProbeResult::Answered);

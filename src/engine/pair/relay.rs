@@ -17,8 +17,9 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::core::RelayId;
 use super::inbox::{FromPeer, PeerInbox};
-use super::peer::{Connection, Peer};
+use super::peer::{Connection, Peer, RETRY};
 use crate::engine::RequestTrace;
+use crate::rpc::DialError;
 use crate::service::{Class, Outdated, Request};
 
 /// The driver's handle to the relay connection. Dropping it closes the connection.
@@ -107,7 +108,7 @@ impl Relaying {
         let connection = tokio::select! {
             biased;
             () = hang_up.cancelled() => None,
-            connection = peer.connect("relayed requests", capacity) => connection.ok(),
+            connection = connect(&peer, capacity) => connection,
             never = warn_while_unreachable(&peer, self.max_silence) => match never {},
         };
         if let Some(Connection {
@@ -162,6 +163,17 @@ impl Relaying {
     }
 }
 
+/// Dials until the peer's port answers. As for a probe, an error from the network path, such as
+/// ICMP "prohibited", counts as a lost packet.
+async fn connect(peer: &Peer, capacity: usize) -> Option<Connection> {
+    loop {
+        match peer.connect("relayed requests", capacity).await {
+            Err(DialError::Unreachable(_)) => sleep(RETRY).await,
+            connection => return connection.ok(),
+        }
+    }
+}
+
 /// Warns for as long as a dial lasts beyond `limit`, which is longer than a failover takes. The
 /// primary has dialed its own stream, so a filter on its port causes no failover.
 async fn warn_while_unreachable(peer: &Peer, limit: Duration) -> Infallible {
@@ -183,7 +195,7 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;
-    use crate::rpc::RunId;
+    use crate::engine::pair::peer::tests::peer;
     use crate::service::exchanges;
     use crate::transport::{MemoryNetwork, Network as _, Servers};
     use crate::types::ServerId;
@@ -201,20 +213,7 @@ mod tests {
         let servers = Servers::new("memory:a", "memory:b").expect("two addresses");
         let address = servers.address(ServerId::A).clone();
         let mut listener = network.listen(&address).await.expect("it is free");
-        let peer = Peer {
-            network: Arc::new(network),
-            address: address.clone(),
-            me: ServerId::B,
-            own_address: address,
-            servers: servers.fingerprint(),
-            run: RunId(1),
-            warnings: Arc::default(),
-            metrics: Arc::default(),
-            small_segments: false,
-            versions: Arc::default(),
-            round_trip: Arc::default(),
-            isolation_addresses: crate::engine::IsolationAddresses::none(),
-        };
+        let peer = peer(Arc::new(network), &servers);
         let (inbox, mut driver) = mpsc::channel(1);
         let relays = RelayQueue::spawn(peer, 1, Duration::from_mins(1), PeerInbox(inbox));
         let all = exchanges(&"x".parse().expect("a name"));

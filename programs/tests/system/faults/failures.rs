@@ -368,6 +368,13 @@ async fn hands_over(terminated: ServerId) {
         "{log}"
     );
     load.advance(30).await;
+    let log = || pair.log(terminated.peer());
+    wait_until("the peer is alone", TIMEOUT, async || {
+        log().contains("standalone")
+    })
+    .await;
+    assert!(log().contains("has handed over"), "{}", log());
+    assert!(!log().contains("broke:"), "{}", log());
     pair.run(terminated);
     pair.wait_whole().await;
     let gap = longest_gap(&load.finish(&pair).await);

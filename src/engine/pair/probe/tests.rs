@@ -7,8 +7,7 @@ use rustix::io::Errno;
 
 use super::*;
 use crate::config::Limits;
-use crate::engine::IsolationAddresses;
-use crate::rpc::RunId;
+use crate::engine::pair::peer::tests::peer;
 use crate::transport::{Addr, Listener, Network, Servers, Stream};
 use crate::types::{OpNumber, ServerId, View};
 
@@ -79,21 +78,7 @@ async fn probed(
         resolver,
         dialed: AtomicBool::new(false),
     });
-    let servers = Servers::default();
-    let peer = Peer {
-        network: network.clone(),
-        address: servers.address(ServerId::A).clone(),
-        me: ServerId::B,
-        own_address: servers.address(ServerId::B).clone(),
-        servers: servers.fingerprint(),
-        run: RunId(1),
-        warnings: Arc::default(),
-        metrics: Arc::default(),
-        small_segments: false,
-        versions: Arc::default(),
-        round_trip: Arc::default(),
-        isolation_addresses: IsolationAddresses::none(),
-    };
+    let peer = peer(network.clone(), &Servers::default());
     let start = Instant::now();
     let result = timeout(PEER_TIMEOUT * 100, ask(&peer, ProbeRequest::Probe(prober))).await;
     let dialed = network.dialed.load(Ordering::Relaxed);
