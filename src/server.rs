@@ -411,10 +411,22 @@ impl Server {
             acceptor.drain().await;
         };
         if timeout(stop_timeout, stop).await.is_err() {
-            tracing::warn!("stopped with calls unanswered; their clients ask the peer");
+            warn_of_stop_timeout(&shared).await;
         }
         tracing::info!("stopped");
         Ok(())
+    }
+}
+
+async fn warn_of_stop_timeout(shared: &Shared) {
+    // Only a pair is asked: its driver never blocks, and a cluster has its state on disk.
+    if shared.me.is_some() && shared.engine.status().await.cut_off {
+        tracing::warn!(
+            "stopped with calls unanswered while cut off: this server may have had the only copy \
+             of the state"
+        );
+    } else {
+        tracing::warn!("stopped with calls unanswered; their clients ask the peer");
     }
 }
 

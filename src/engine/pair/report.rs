@@ -56,6 +56,8 @@ impl Reporter {
             | Event::RetiredAlone { .. } => {
                 self.alone = None;
             }
+            // A retired server does not count as cut off, although its network has not returned.
+            Event::RetiredCutOff { .. } => self.was_cut_off = false,
             _ => {}
         }
     }
@@ -146,6 +148,7 @@ fn report(event: &Event, peer: &Peer) {
         | Event::Unconfirmed { .. }
         | Event::CutOff
         | Event::RetiredAlone { .. }
+        | Event::RetiredCutOff { .. }
         | Event::BothRetired { .. }
         | Event::LimitsDiffer(_)
         | Event::FrameLost { .. }
@@ -176,9 +179,10 @@ const fn role_change(event: &Event) -> Option<&'static str> {
         Event::BecameBackup { .. } => Some("joined"),
         Event::TookOver { .. } => Some("took_over"),
         Event::WentStandalone { .. } => Some("lost_backup"),
-        Event::SteppedDown { .. } | Event::Retired { .. } | Event::RetiredAlone { .. } => {
-            Some("stepped_down")
-        }
+        Event::SteppedDown { .. }
+        | Event::Retired { .. }
+        | Event::RetiredAlone { .. }
+        | Event::RetiredCutOff { .. } => Some("stepped_down"),
         _ => None,
     }
 }

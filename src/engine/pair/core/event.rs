@@ -107,6 +107,8 @@ pub(crate) enum Event {
     Retired { view: Option<View> },
     /// This server was asked to stop, and dropped the only copy of these locks.
     RetiredAlone { locks: u64 },
+    /// This server was asked to stop while it was cut off, so its peer may not have these locks.
+    RetiredCutOff { locks: u64 },
     /// The peer has retired at the same time, so it has not taken these locks over.
     BothRetired { locks: u64 },
     /// A standalone primary starts to send a snapshot to the peer.
@@ -259,6 +261,11 @@ impl fmt::Display for Event {
                 f.write_str("shutting down; there is nothing to hand over")
             }
             Self::RetiredAlone { locks } => only_copy_dropped(f, "the peer is away", *locks),
+            Self::RetiredCutOff { locks } => write!(
+                f,
+                "shutting down while cut off: this server may have had the only copy of the state; \
+                 locks and records of jobs that end if the peer is gone: {locks}"
+            ),
             Self::BothRetired { locks } => only_copy_dropped(f, "the peer stops too", *locks),
             Self::SyncBegan { op } => write!(f, "syncing the peer from op {op}"),
             Self::SyncBroken => f.write_str("the sync of the peer was interrupted"),

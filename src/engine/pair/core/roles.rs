@@ -377,6 +377,8 @@ impl<T> Core<T> {
         let held = self.machine().map_or(0, Machine::locks);
         let (event, locks) = if may_end && held > 0 {
             (Event::RetiredAlone { locks: held }, 0)
+        } else if self.is_cut_off() {
+            (Event::RetiredCutOff { locks: held }, held)
         } else {
             (Event::Retired { view }, held)
         };

@@ -203,3 +203,16 @@ fn m16_a_survivor_that_other_hosts_use_beats_a_peer_without_an_address() {
     world.assert_whole(A);
     assert!(world.is_held(A, "x"));
 }
+
+#[test]
+fn a_server_that_is_stopped_while_cut_off_reports_no_handover() {
+    for server in [A, B] {
+        let mut world = with_addresses();
+        let mut client = world.open_session(A, 1);
+        assert_eq!(world.answer(A, client.lock("x")), YES);
+        separate(&mut world, PEER_TIMEOUT * 2, |_, _| None);
+        world.end(server);
+        let warning = Event::RetiredCutOff { locks: 1 };
+        assert_eq!(world.events(server).last(), Some(&warning), "{server}");
+    }
+}
