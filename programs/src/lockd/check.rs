@@ -13,7 +13,7 @@ use rustix::io::Errno;
 
 use self::others::Others;
 use super::args::{Cli, ServerOptions, TrustError};
-use super::loopback::{LoopbackError, check_listed, check_peer_reach};
+use super::loopback::{LOOK_UP_TIMEOUT, LoopbackError, check_listed, check_peer_reach};
 use super::reload::TrustFiles;
 use super::tls::{OpenError, check_local_admin};
 use super::{hint, isolation, prepare};
@@ -89,7 +89,7 @@ async fn check(cli: &Cli, server: &ServerOptions, trust: &TrustFiles) -> Result<
         ServerOptions::Pair(config) => {
             config.check()?;
             check_peer_reach(config).await?;
-            isolation::check_names(config).await?;
+            isolation::check_names(config, LOOK_UP_TIMEOUT).await?;
             config.listen_addr()
         }
         ServerOptions::Member(options) => {

@@ -1,12 +1,17 @@
 //! The option `--isolation-address`.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use futures::future::join_all;
 
-use super::loopback::resolve;
+use super::loopback::resolve_within;
 use lockservice::server::{BindError, ServerConfig};
 use lockservice::transport::{Addr, AddrError};
+
+/// How long [`check_names`] may delay a start. A stopping peer with the only copy of the state
+/// waits 4 s for this server, and a resolver waits 5 s for a nameserver that is down.
+pub(super) const START_LOOK_UP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Why a server cannot have a value of the option.
 #[derive(Debug, thiserror::Error)]
@@ -33,14 +38,15 @@ pub(super) const fn refuse_for_member(_: &str) -> Result<Addr, OptionError> {
     Err(OptionError::Member)
 }
 
-/// Refuses an isolation address that is another name for the host of either server.
-pub(super) async fn check_names(config: &ServerConfig) -> Result<(), BindError> {
+/// Refuses an isolation address that is another name for the host of either server. A name that
+/// does not resolve within `limit` passes.
+pub(super) async fn check_names(config: &ServerConfig, limit: Duration) -> Result<(), BindError> {
     if config.isolation_addresses.is_empty() {
         return Ok(());
     }
     let servers = config.servers.addresses();
     let addresses = config.isolation_addresses.iter().chain(servers);
-    let resolved = join_all(addresses.clone().map(resolve)).await;
+    let resolved = join_all(addresses.clone().map(|it| resolve_within(it, limit))).await;
     let resolved: BTreeMap<_, _> = addresses.zip(resolved).collect();
     config.check_isolation_addresses(|address| resolved[address].clone())
 }

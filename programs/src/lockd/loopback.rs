@@ -15,7 +15,7 @@ use lockservice::server::{MemberOptions, ServerConfig};
 use lockservice::transport::Addr;
 
 /// How long a look-up may take.
-const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A server listens on loopback only, but its peer is on another machine.
 #[derive(Debug, thiserror::Error)]
@@ -87,10 +87,15 @@ async fn look_up(address: &Addr) -> Option<(IpAddr, bool)> {
 }
 
 /// Returns the addresses of the host; none if there is no host, or it is not known.
-pub(super) async fn resolve(address: &Addr) -> Vec<SocketAddr> {
+async fn resolve(address: &Addr) -> Vec<SocketAddr> {
+    resolve_within(address, LOOK_UP_TIMEOUT).await
+}
+
+/// Like [`resolve`], with another time limit.
+pub(super) async fn resolve_within(address: &Addr, limit: Duration) -> Vec<SocketAddr> {
     let Addr::Tcp(address) = address else {
         return Vec::new();
     };
-    let found = timeout(LOOK_UP_TIMEOUT, lookup_host(address)).await;
+    let found = timeout(limit, lookup_host(address)).await;
     found.into_iter().flatten().flatten().collect()
 }
