@@ -184,6 +184,31 @@ pub(crate) fn all_away() {
     assert_eq!(printed(lockc(&lan, "lock flag")), "false\n");
 }
 
+/// The backup retires. The primary cannot, because its backup does not acknowledge a call.
+pub(crate) fn stopped_while_cut_off() {
+    let lan = pair(Host::A);
+    lan.detach(ROUTER);
+    lan.visit(Host::C, async || {
+        let clerk = clerk_of(Host::A).await;
+        assert_eq!(clerk.lock("held").await, Ok(true));
+        lan.detach(Host::B);
+        tokio::select! {
+            answer = clerk.lock("stranded") => panic!("{answer:?} without a backup"),
+            () = wait_for_log(lan.server(Host::A), "this server is cut off") => {}
+        }
+    });
+    for host in [Host::A, Host::B] {
+        lan.wait_logged(host, "this server is cut off");
+        lan.server(host).terminate();
+        let log = lan.wait_logged(host, "stopped");
+        let warns = |line: &str| line.contains("WARN") && line.contains("the only copy");
+        assert!(log.lines().any(warns), "{log}");
+        for untrue in ["handed over", "ask the peer", "no longer cut off"] {
+            assert!(!log.contains(untrue), "{log}");
+        }
+    }
+}
+
 pub(crate) fn silent_address() {
     let mut lan = Lan::new();
     lan.filter(ROUTER, "ip saddr 10.77.0.2 drop");

@@ -37,7 +37,8 @@ done
 "#;
 
 /// The required tools, each with an option that shows that it works.
-const TOOLS: [(&str, &str); 8] = [
+const TOOLS: [(&str, &str); 9] = [
+    ("openssl", "version"),
     ("python3", "-V"),
     ("curl", "-V"),
     ("unshare", "-V"),
@@ -282,7 +283,7 @@ impl Lan {
         let peer_timeout = format!("{}s", PEER_TIMEOUT.as_secs());
         // The clients have no certificates.
         let has_certificate = more.iter().any(|it| it.starts_with("--tls-cert"));
-        let tls = if has_certificate { "allow" } else { "off" };
+        let tls = if has_certificate { "prefer" } else { "off" };
         let args = [
             place,
             "--servers",
@@ -292,8 +293,13 @@ impl Lan {
             "--tls",
             tls,
         ];
+        self.launch(host, Launch::lockd(args).args(more));
+    }
+
+    /// Starts a server with any command line.
+    pub(crate) fn launch(&mut self, host: Host, lockd: Launch) {
         let (ip, wrapper) = self.command(host, "env", &[]);
-        let lockd = Launch::lockd(args).args(more).under([ip]).under(wrapper);
+        let lockd = lockd.under([ip]).under(wrapper);
         self.running
             .push((host, lockd.spawn(self.directory.path())));
     }
@@ -308,6 +314,12 @@ impl Lan {
     pub(crate) fn server(&self, host: Host) -> &Process {
         let running = self.running.iter().find(|(on, _)| *on == host);
         &running.expect("it runs").1
+    }
+
+    /// Waits until a server has logged `text`, and returns its log.
+    pub(crate) fn wait_logged(&self, host: Host, text: &str) -> String {
+        wait(text, || self.server(host).log().contains(text));
+        self.server(host).log()
     }
 
     /// Kills a server.

@@ -6,8 +6,13 @@ use std::time::Instant;
 
 use futures::future::join_all;
 use lockservice::clerk::is_whole;
+use lockservice::testkit::wait_until;
+use lockservice_test_support::launch::Launch;
 
-use crate::lan::{Host, Lan, PEER_TIMEOUT};
+use crate::certificates::Certificates;
+use crate::lan::{Host, LONG, Lan, PEER_TIMEOUT, wait};
+use crate::mute::clerk_of;
+use crate::unplugged::{LOCKC, printed};
 
 const CALLS: usize = 96;
 
@@ -70,6 +75,92 @@ pub(crate) fn relayed() {
         assert!(all_true, "{answers:?}");
     });
     assert_ne!(lan.filtered(Host::A), 0, "the burst was in large packets");
+}
+
+/// The handshake of each probe, stream and relay connection needs large packets too.
+pub(crate) fn certificates() {
+    let certificates = Certificates::new();
+    let options = [
+        &certificates.options()[..],
+        &["--isolation-address=10.77.0.4:9"],
+    ]
+    .concat();
+    for receivers in [&[Host::A, Host::B][..], &[Host::B]] {
+        let mut lan = Lan::new();
+        lan.start_pair(&options);
+        for host in receivers {
+            lan.filter(*host, "ip saddr != 10.77.0.3 ip length > 1400 counter drop");
+        }
+        assert_burst_is_granted_once(&lan, Host::A, Host::B);
+        assert_ne!(lan.filtered(Host::B), 0, "the burst was in large packets");
+        lan.wait_whole();
+        for host in [Host::A, Host::B] {
+            let log = lan.server(host).log();
+            assert!(!log.contains("did not answer a probe"), "{log}");
+        }
+    }
+}
+
+/// No large packet passes between the leader and the other members, which replace it.
+pub(crate) fn certificates_in_a_cluster() {
+    let certificates = Certificates::new();
+    let mut lan = Lan::new();
+    let mut members = [Host::A, Host::B, Host::D];
+    let servers = "--servers=10.77.0.1:5100,10.77.0.2:5100,10.77.0.4:5100";
+    for host in members {
+        let lockd = Launch::lockd(["member", "--bootstrap", "--tls=prefer", servers])
+            .args([format!("--listen={}:5100", host.ip())])
+            .args(["--data-dir", host.name()]);
+        lan.launch(host, lockd.args(certificates.options()));
+    }
+    let wait_for_leader = || {
+        let mut status = serde_json::Value::Null;
+        wait("the cluster is whole", || {
+            let json = printed(lan.spawn(Host::C, LOCKC, &[servers, "status", "--json"]));
+            status = serde_json::from_str(&json).expect("JSON");
+            status["whole"] == true
+        });
+        (0..3)
+            .find(|it| status["servers"][it]["role"] == "leader")
+            .expect("one leads")
+    };
+    members.rotate_left(wait_for_leader());
+    let [leader, first, second] = members;
+    lan.filter(leader, "ip saddr != 10.77.0.3 ip length > 1400 drop");
+    for host in [first, second] {
+        lan.filter(
+            host,
+            &format!("ip saddr {} ip length > 1400 counter drop", leader.ip()),
+        );
+    }
+    lan.visit(Host::C, async || {
+        let clerk = clerk_of(leader).await;
+        let burst = names()
+            .into_iter()
+            .map(|name| clerk.lock(format!("stranded/{name}")));
+        let is_lost = async || lan.filtered(first) > 0 && lan.filtered(second) > 0;
+        tokio::select! {
+            answers = join_all(burst) => panic!("{answers:?} without a majority"),
+            () = wait_until("the burst is lost", LONG, is_lost) => {}
+        }
+    });
+    assert_burst_is_granted_once(&lan, first, second);
+    for host in members {
+        lan.filter_nothing(host);
+    }
+    wait_for_leader();
+}
+
+/// Locks many names at the server on `first`, and expects to find them held at `second`.
+fn assert_burst_is_granted_once(lan: &Lan, first: Host, second: Host) {
+    lan.visit(Host::C, async || {
+        for (server, is_free) in [(first, true), (second, false)] {
+            let clerk = clerk_of(server).await;
+            for answer in join_all(names().iter().map(|name| clerk.lock(name))).await {
+                assert_eq!(answer, Ok(is_free), "at {server:?}");
+            }
+        }
+    });
 }
 
 fn names() -> Vec<String> {

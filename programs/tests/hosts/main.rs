@@ -1,9 +1,10 @@
 //! Pairs whose servers and clients are on separate hosts: network namespaces, with real links and
 //! real packet filters.
 //!
-//! Needs root, `ip`, `nft`, `ss`, `curl` and `python3`. Where one is missing, each test says so and
-//! counts as ignored.
+//! Needs root, `ip`, `nft`, `ss`, `curl`, `openssl` and `python3`. Where one is missing, each test
+//! says so and counts as ignored.
 
+mod certificates;
 mod containers;
 mod cuts;
 mod isolation;
@@ -26,14 +27,26 @@ const AT_ONCE: usize = 10;
 /// The name of a test, and its function.
 type Scenario = (&'static str, fn());
 
-const SCENARIOS: [Scenario; 42] = [
+const SCENARIOS: [Scenario; 48] = [
     (
         "a_restart_of_both_servers_keeps_the_records_of_jobs",
         routine::both_restart,
     ),
     (
+        "a_restart_of_both_servers_waits_for_no_name_server",
+        routine::both_restart_without_a_name_server,
+    ),
+    (
+        "each_stop_of_a_tls_server_is_a_handover_without_a_broken_connection",
+        routine::handovers,
+    ),
+    (
         "a_backup_takes_over_when_a_filtered_primary_is_stopped",
         routine::filtered_port,
+    ),
+    (
+        "a_backup_warns_if_icmp_prohibits_the_port_of_its_primary",
+        routine::prohibited_port,
     ),
     (
         "with_an_isolation_address_a_standby_on_the_unplugged_first_host_waits",
@@ -62,6 +75,10 @@ const SCENARIOS: [Scenario; 42] = [
     (
         "a_server_that_is_cut_off_says_so_and_serves_when_its_isolation_address_returns",
         isolation::all_away,
+    ),
+    (
+        "a_server_that_is_stopped_while_cut_off_warns_of_the_only_copy",
+        isolation::stopped_while_cut_off,
     ),
     (
         "a_silent_isolation_address_shows_in_the_log_the_metrics_and_the_status",
@@ -122,6 +139,14 @@ const SCENARIOS: [Scenario; 42] = [
     (
         "a_burst_is_passed_on_though_large_packets_between_the_servers_are_lost",
         large::relayed,
+    ),
+    (
+        "large_certificates_split_no_pair_when_large_packets_are_lost",
+        large::certificates,
+    ),
+    (
+        "a_cluster_with_large_certificates_replaces_a_leader_that_loses_large_packets",
+        large::certificates_in_a_cluster,
     ),
     (
         "a_server_refuses_to_listen_where_its_peer_cannot_reach_it",
