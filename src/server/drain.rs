@@ -2,8 +2,8 @@
 //!
 //! If thousands of connections closed at once, their clerks would all dial at once. The handshakes
 //! would queue for seconds, and no lease would be renewed meanwhile. A clerk that is shed early
-//! moves to another server, which relays to this one. So this server hands over only afterwards,
-//! when its clients need no handshake to reach the next leader.
+//! moves to another server, which relays to this one. So this server hands over only afterwards.
+//! In a long drain, many clerks return to a leader before then.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
