@@ -29,7 +29,7 @@ impl Callers {
 enum Patience {
     Unlimited,
     RoundTrips(u32, Ending),
-    Seconds(u64),
+    Millis(u64, Ending),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,7 +45,7 @@ pub(crate) enum Names {
 /// How a caller ends a request when its patience is over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ending {
-    /// By the request's own `timeout`.
+    /// By the request's own `timeout`, or by the clerk's if the request does not wait.
     Limit,
     /// By dropping the future, so the clerk does not know the limit.
     Drop,
@@ -60,6 +60,16 @@ pub(crate) enum Requests {
     Both,
     /// Each keeps a shared lock until the end, with this lease.
     Holders(Duration),
+    /// `lock` and `unlock`.
+    Unowned,
+    /// Tries, with a lease so long that no renewal falls into the cell.
+    Tries,
+}
+
+impl Requests {
+    pub(crate) const fn can_wait(self) -> bool {
+        !matches!(self, Self::Unowned | Self::Tries)
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -122,14 +132,16 @@ const NAMES: [(&str, Names); 4] = [
     ("own-names", Names::Own),
     ("hot+batch", Names::HotBesideBatch),
 ];
-const REQUESTS: [(&str, Requests); 5] = [
+const REQUESTS: [(&str, Requests); 7] = [
     ("writers", Requests::Writers),
     ("readers", Requests::Readers),
     ("both", Requests::Both),
     ("hold-3s", Requests::Holders(Duration::from_secs(3))),
     ("hold-10s", Requests::Holders(Duration::from_secs(10))),
+    ("lock+unlock", Requests::Unowned),
+    ("try-5m", Requests::Tries),
 ];
-const PATIENCE: [(&str, Patience); 8] = [
+const PATIENCE: [(&str, Patience); 10] = [
     ("patient", Patience::Unlimited),
     ("3-trips", Patience::RoundTrips(3, Ending::Limit)),
     ("7-trips", Patience::RoundTrips(7, Ending::Limit)),
@@ -137,7 +149,9 @@ const PATIENCE: [(&str, Patience); 8] = [
     ("3-drop", Patience::RoundTrips(3, Ending::Drop)),
     ("7-drop", Patience::RoundTrips(7, Ending::Drop)),
     ("7-mixed", Patience::RoundTrips(7, Ending::Mixed)),
-    ("2s", Patience::Seconds(2)),
+    ("2s", Patience::Millis(2_000, Ending::Limit)),
+    ("250ms-limit", Patience::Millis(250, Ending::Limit)),
+    ("250ms-drop", Patience::Millis(250, Ending::Drop)),
 ];
 const ADDRESSES: [(&str, Addresses); 5] = [
     ("all", Addresses::All),
@@ -182,7 +196,7 @@ const COVERED_FULLY: [&[&str]; 6] = [
 ];
 
 /// Further sets, which are the only ones with [`RARE`] values.
-const EXTRAS: [&[&str]; 4] = [
+const EXTRAS: [&[&str]; 7] = [
     &[
         "sync-100ms|sync-200ms|sync-300ms",
         "100-tasks|8x12-tasks|50-clerks",
@@ -219,9 +233,36 @@ const EXTRAS: [&[&str]; 4] = [
         "all|balancer",
         "kill|cut",
     ],
+    &[
+        "1ms|40ms|150ms",
+        "1-task|16-clerks",
+        "own-names",
+        "lock+unlock|try-5m",
+        "250ms-limit|250ms-drop",
+        "all|one|black-hole|balancer",
+        "kill|hang|drain",
+    ],
+    &[
+        "sync-5ms",
+        "16-clerks",
+        "own-names",
+        "lock+unlock|try-5m",
+        "250ms-drop",
+        "all|one",
+        "kill|hang",
+    ],
+    &[
+        "150ms",
+        "1-task|16-tasks|300-tasks|1000-tasks|50-clerks",
+        USUAL_NAMES,
+        "lock+unlock",
+        "3-drop|7-trips",
+        "all",
+        "none",
+    ],
 ];
-const RARE: &str =
-    "sync-5ms|sync-100ms|sync-200ms|sync-300ms|100-tasks|8x12-tasks|2s|alias|removal|cut";
+const RARE: &str = "sync-5ms|sync-100ms|sync-200ms|sync-300ms|100-tasks|8x12-tasks|lock+unlock|\
+                    try-5m|2s|250ms-limit|250ms-drop|alias|removal|cut";
 
 /// The values that meet all others. The rest were made for one set of [`COVERED_FULLY`].
 const USUAL_NAMES: &str = "1-name|100-names|own-names";
@@ -313,7 +354,7 @@ impl Cell {
                 Patience::RoundTrips(trips, ending) => {
                     Some((round_trip * trips + round_trip / 3, ending))
                 }
-                Patience::Seconds(limit) => Some((Duration::from_secs(limit), Ending::Limit)),
+                Patience::Millis(limit, ending) => Some((Duration::from_millis(limit), ending)),
             },
             addresses: addresses.1,
             event: event.1,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::client::{AcquireError, Clerk, LockGuard, ReleaseError};
+use crate::client::{AcquireError, CallError, Clerk, LockGuard, ReleaseError};
 use crate::grid::{Cell, Ending, Names, Requests};
 use crate::outcome::{BATCH, DONE, LOST, Outcome};
 
@@ -36,7 +36,15 @@ impl Programs {
     pub(crate) async fn caller(self: Arc<Self>, clerk: Clerk, caller: u32) {
         let mut random = fastrand::Rng::with_seed(caller.into());
         loop {
-            match self.acquire(&clerk, caller, &mut random).await {
+            let name = self.name(caller, &mut random);
+            if !self.cell.requests.can_wait() {
+                if let Err(cause) = self.take_if_free(&clerk, &name).await {
+                    self.count(&cause);
+                }
+                sleep(self.think_time).await;
+                continue;
+            }
+            match self.acquire(&clerk, &name, caller, &mut random).await {
                 Ok(guard) if matches!(self.cell.requests, Requests::Holders(_)) => {
                     let is_lost = timeout_at(self.end, guard.lost()).await.is_ok();
                     return self.count(if is_lost { LOST } else { DONE });
@@ -58,21 +66,52 @@ impl Programs {
         self.cell.names == Names::HotBesideBatch && caller >= HOT_CALLERS
     }
 
-    async fn acquire(
-        &self,
-        clerk: &Clerk,
-        caller: u32,
-        random: &mut fastrand::Rng,
-    ) -> Result<LockGuard, String> {
+    fn name(&self, caller: u32, random: &mut fastrand::Rng) -> String {
         let name = match self.cell.names {
             Names::HotBesideBatch if self.is_batch(caller) => caller,
             Names::One | Names::HotBesideBatch => 0,
             Names::Hundred => random.u32(..100),
             Names::Own => caller,
         };
-        let request = clerk.request(name.to_string());
+        name.to_string()
+    }
+
+    /// Takes a lock without waiting for it, and gives it back.
+    async fn take_if_free(&self, clerk: &Clerk, name: &str) -> Result<(), String> {
+        if self.cell.requests == Requests::Tries {
+            let tried = self.or_drop(clerk.try_acquire(name)).await?;
+            let guard = tried.map_err(|error| cause(&error))?.acquired();
+            self.release(guard.ok_or("Held")?, DONE).await;
+            return Ok(());
+        }
+        let cause = |error| match error {
+            CallError::Unavailable { reason, .. } => variant(&reason),
+            error => variant(&error),
+        };
+        // A lock that is held is unlocked too, because a call that was given up may have taken it.
+        self.or_drop(clerk.lock(name)).await?.map_err(cause)?;
+        self.or_drop(clerk.unlock(name)).await?.map_err(cause)?;
+        self.complete(DONE);
+        Ok(())
+    }
+
+    async fn or_drop<T>(&self, call: impl Future<Output = T>) -> Result<T, &'static str> {
+        match self.cell.patience {
+            Some((limit, Ending::Drop)) => timeout(limit, call).await.map_err(|_| "Dropped"),
+            _ => Ok(call.await),
+        }
+    }
+
+    async fn acquire(
+        &self,
+        clerk: &Clerk,
+        name: &str,
+        caller: u32,
+        random: &mut fastrand::Rng,
+    ) -> Result<LockGuard, String> {
+        let request = clerk.request(name);
         let request = match self.cell.requests {
-            Requests::Writers => request,
+            Requests::Writers | Requests::Unowned | Requests::Tries => request,
             Requests::Both if random.bool() => request,
             Requests::Both | Requests::Readers | Requests::Holders(_) => request.shared(),
         };
@@ -111,10 +150,15 @@ impl Programs {
 
     async fn release(&self, guard: LockGuard, completion: &str) {
         match guard.release().await {
-            Ok(()) if Instant::now() < self.counts_from => {}
-            Ok(()) => self.count(completion),
+            Ok(()) => self.complete(completion),
             Err(ReleaseError::Lost(_)) => self.count(LOST),
             Err(error) => self.count(&format!("release-{}", variant(&error))),
+        }
+    }
+
+    fn complete(&self, completion: &str) {
+        if Instant::now() >= self.counts_from {
+            self.count(completion);
         }
     }
 

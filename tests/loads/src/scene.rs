@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::client::Clerk;
-use crate::grid::{Callers, Cell, Event, Requests};
+use crate::grid::{Callers, Cell, Ending, Event, Requests};
 use crate::outcome::{DIALS, HANDLER, Outcome, READERS};
 use crate::programs::Programs;
 use crate::route::Route;
@@ -29,6 +29,9 @@ const SYNCS: u32 = 120;
 
 /// The lease of callers that are no holders.
 const LEASE: Duration = Duration::from_secs(10);
+
+/// The lease of [`Requests::Tries`].
+const LONG_LEASE: Duration = Duration::from_mins(5);
 
 pub(crate) fn run(cell: Cell) -> Outcome {
     // The clerk's jitter comes from this generator.
@@ -83,6 +86,7 @@ async fn disturb(cluster: &mut Cluster, event: Event) {
     let follower = follower.expect("there are three");
     match event {
         Event::Kill => cluster.kill(leader),
+        Event::Hang => cluster.stop(leader),
         Event::Cut => cluster.isolate(follower),
         Event::Removal => {
             let report = cluster.reports().await.swap_remove(follower.index());
@@ -118,29 +122,51 @@ async fn start_clerks(cell: Cell, route: &Arc<Route>) -> Vec<Clerk> {
         Callers::Clerks(clerks) | Callers::Groups { clerks, .. } => clerks,
     };
     let start = async |number: u32| {
-        let clerk = route
-            .builder(cell.addresses)
-            .lease(lease(cell))
-            .connect_lazily();
-        let clerk = clerk.expect("valid options");
+        let clerk = new_clerk(cell, route);
         if cell.event != Event::ColdStart {
             sleep(lease(cell) * number / count).await;
-            drop(
-                clerk
-                    .acquire(format!("first/{number}"))
-                    .await
-                    .expect("a free lock"),
-            );
+            open_session(cell, &clerk, &format!("first/{number}")).await;
         }
         clerk
     };
     join_all((0..count).map(start)).await
 }
 
+fn new_clerk(cell: Cell, route: &Arc<Route>) -> Clerk {
+    let mut builder = route.builder(cell.addresses).lease(match cell.requests {
+        Requests::Tries => LONG_LEASE,
+        _ => lease(cell),
+    });
+    if let Some((limit, Ending::Limit)) = cell.patience
+        && !cell.requests.can_wait()
+    {
+        builder = builder.timeout(limit);
+    }
+    builder.connect_lazily().expect("valid options")
+}
+
+async fn open_session(cell: Cell, clerk: &Clerk, name: &str) {
+    // A short timeout of the clerk can end before the first dials do.
+    let attempts = if cell.requests.can_wait() { 1 } else { 10 };
+    for _ in 0..attempts {
+        let is_open = match cell.requests {
+            Requests::Unowned => clerk.unlock(name).await.is_ok(),
+            Requests::Tries => clerk.try_acquire(name).await.is_ok(),
+            _ => clerk.acquire(name).await.is_ok(),
+        };
+        if is_open {
+            return;
+        }
+        sleep(SECOND).await;
+    }
+    panic!("{cell}: a clerk has got no session");
+}
+
+/// The lease by which the cell is timed.
 const fn lease(cell: Cell) -> Duration {
     match cell.requests {
         Requests::Holders(lease) => lease,
-        Requests::Writers | Requests::Readers | Requests::Both => LEASE,
+        _ => LEASE,
     }
 }
 
@@ -175,6 +201,10 @@ fn start_programs(programs: &Arc<Programs>, clerks: &[Clerk]) -> JoinSet<()> {
     for (caller, clerk) in (0..callers).zip(clerks.iter().cycle()) {
         let program = programs.clone().caller(clerk.clone(), caller);
         tasks.spawn(sleep(spread * caller / callers).then(|()| program));
+    }
+    // The bystanders' patient requests would fail over on behalf of the callers.
+    if !cell.requests.can_wait() && cell.event != Event::None {
+        return tasks;
     }
     for (name, together) in [(HANDLER, 1), (READERS, 8)] {
         tasks.spawn(
