@@ -17,7 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::backoff::Backoff;
 use super::connection::Connection;
 use super::retry_policy::RedialDelays;
-use super::server_list::ServerList;
+use super::server_list::{HealthChecks, ServerList};
 use super::single_flight::locked;
 use crate::config::{ATTEMPT_TIMEOUT, REDIAL_DELAY_MAX, REDIAL_DELAY_MIN};
 use crate::service::RoleName;
@@ -28,13 +28,6 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(1_500);
 /// How many checks follow an unanswered call. The first can come too early, because a leader that
 /// is cut off takes an election timeout or two to notice that.
 const CHECKS: u32 = 3;
-
-/// The checks of one list of servers.
-#[derive(Debug, Default)]
-pub(super) struct HealthCheck {
-    checks_left: u32,
-    task: Option<AbortOnDropHandle<Option<()>>>,
-}
 
 /// What a probe has found out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,27 +75,28 @@ impl ServerList {
         let Ok(runtime) = Handle::try_current() else {
             return;
         };
-        let mut state = locked(&self.health_check);
-        state.checks_left = CHECKS;
+        let mut all = locked(&self.health_checks);
         // A task whose runtime has shut down is finished, but has not removed itself.
-        if state
-            .task
-            .as_ref()
-            .is_none_or(AbortOnDropHandle::is_finished)
-        {
-            let task = runtime.spawn(run_checks(Arc::downgrade(self)));
-            state.task = Some(AbortOnDropHandle::new(task));
+        all.retain(|it| !it.task.is_finished());
+        match all.iter_mut().find(|it| it.runtime == runtime.id()) {
+            Some(checks) => checks.left = CHECKS,
+            None => all.push(HealthChecks {
+                runtime: runtime.id(),
+                left: CHECKS,
+                task: AbortOnDropHandle::new(runtime.spawn(run_checks(Arc::downgrade(self)))),
+            }),
         }
     }
 
-    /// Returns whether a check is left. If none is, the task must end.
+    /// Returns whether a check is left for this runtime. If none is, its task must end.
     fn take_check(&self) -> bool {
-        let mut state = locked(&self.health_check);
-        if state.checks_left == 0 {
-            state.task = None;
+        let runtime = Handle::current().id();
+        let mut all = locked(&self.health_checks);
+        all.retain(|it| it.runtime != runtime || it.left > 0);
+        let Some(checks) = all.iter_mut().find(|it| it.runtime == runtime) else {
             return false;
-        }
-        state.checks_left -= 1;
+        };
+        checks.left -= 1;
         true
     }
 
@@ -112,16 +106,16 @@ impl ServerList {
         let mut found = Health::Unavailable;
         loop {
             tokio::select! {
-                           biased;
-                           // A probe that went on would keep a replaced connection open.
-                           () = self.moved.notified() => return Health::Serving,
-                           health = probes.next() => match health {
-                               Some(Health::Serving) => return Health::Serving,
-                               Some(Health::Unavailable) => {}
-                               Some(Health::Rejected) => found = Health::Rejected,
-                               None => return found,
-                           }
-                       }
+                biased;
+                // A probe that went on would keep a replaced connection open.
+                () = self.moved.notified() => return Health::Serving,
+                health = probes.next() => match health {
+                    Some(Health::Serving) => return Health::Serving,
+                    Some(Health::Unavailable) => {}
+                    Some(Health::Rejected) => found = Health::Rejected,
+                    None => return found,
+                }
+            }
         }
     }
 

@@ -23,7 +23,6 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::backoff::jittered;
 use super::connection::{Connection, Dialer, Live};
-use super::health_check::HealthCheck;
 use super::retry_policy::RedialDelays;
 use super::send_queue::SendQueue;
 use super::single_flight::locked;
@@ -51,7 +50,7 @@ pub(in crate::clerk) struct ServerList {
     pub(in crate::clerk) moved: Notify,
     /// The connections over which sessions are closed after this list is disconnected.
     pub(in crate::clerk) successor: Reconnected,
-    pub(super) health_check: Mutex<HealthCheck>,
+    pub(super) health_checks: Mutex<Vec<HealthChecks>>,
     discovers: bool,
     state: Mutex<State>,
     spares: OnceLock<AbortOnDropHandle<()>>,
@@ -78,6 +77,14 @@ struct State {
     source: Option<(ClusterId, Option<u64>)>,
     /// The search for the leader.
     refresh: Option<AbortHandle>,
+}
+
+/// The health checks on one runtime. Each has its own, so that an idle one holds up no other.
+#[derive(Debug)]
+pub(super) struct HealthChecks {
+    pub(super) runtime: runtime::Id,
+    pub(super) left: u32,
+    pub(super) task: AbortOnDropHandle<Option<()>>,
 }
 
 /// A second set of connections to the servers of a list, for as long as anybody uses it.
@@ -116,7 +123,7 @@ impl ServerList {
             progress: Mutex::default(),
             moved: Notify::new(),
             successor: Reconnected::default(),
-            health_check: Mutex::default(),
+            health_checks: Mutex::default(),
             discovers,
             state: Mutex::default(),
             spares: OnceLock::new(),
@@ -135,7 +142,7 @@ impl ServerList {
             progress: Mutex::default(),
             moved: Notify::new(),
             successor: Reconnected::default(),
-            health_check: Mutex::default(),
+            health_checks: Mutex::default(),
             state: Mutex::default(),
             spares: OnceLock::new(),
             ..*self
@@ -171,7 +178,7 @@ impl ServerList {
         state.route = None;
         drop(state);
         self.spares.get().inspect(|it| it.abort());
-        *locked(&self.health_check) = HealthCheck::default();
+        locked(&self.health_checks).clear();
         self.all().iter().for_each(|server| server.disconnect());
     }
 

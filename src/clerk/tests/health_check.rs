@@ -108,3 +108,46 @@ async fn a_check_keeps_no_replaced_connection_open() {
     sleep(LIMIT).await;
     assert_eq!(old.strong_count(), owners);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_call_that_is_dropped_on_the_fast_path_starts_the_checks_too() {
+    let pair = Pair::up().await;
+    let clerk = pair.clerk().await;
+    sleep(LIMIT).await;
+    pair.a.on_every_call(Reply::Never);
+    pair.a.set_role(None);
+    assert_eq!(clerk.lock("x").now_or_never(), None);
+    sleep(ATTEMPT_TIMEOUT + LIMIT).await;
+    assert_eq!(timeout(LIMIT, clerk.lock("x")).await, Ok(Ok(true)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_checks_outlast_a_leader_that_takes_two_seconds_to_step_down() {
+    let pair = Pair::up().await;
+    let clerk = pair.clerk().await;
+    pair.a.on_every_call(Reply::Never);
+    give_up_a_call(&clerk).await;
+    sleep(Duration::from_secs(2)).await;
+    pair.a.set_role(RoleName::Starting);
+    sleep(ATTEMPT_TIMEOUT).await;
+    assert_eq!(timeout(LIMIT, clerk.lock("x")).await, Ok(Ok(true)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_checks_on_an_idle_runtime_hold_up_no_others() {
+    let pair = Pair::up().await;
+    let clerk = pair.clerk().await;
+    sleep(LIMIT).await;
+    pair.a.on_every_call(Reply::Never);
+    pair.a.set_role(None);
+    let idle = tokio::runtime::Builder::new_current_thread().build();
+    let idle = idle.expect("a runtime");
+    {
+        let _entered = idle.enter();
+        assert_eq!(clerk.lock("x").now_or_never(), None);
+    }
+    give_up_a_call(&clerk).await;
+    sleep(ATTEMPT_TIMEOUT + LIMIT).await;
+    idle.shutdown_background();
+    assert_eq!(timeout(LIMIT, clerk.lock("x")).await, Ok(Ok(true)));
+}
