@@ -448,7 +448,10 @@ impl Driver {
         let time_limit = self.core.peer_timeout();
         tokio::spawn(timeout(time_limit, async move {
             // A lost announcement does no harm: the next probe discovers the higher view too.
-            let connection = peer.connect("a view announcement", 1).await.ok()?;
+            let connection = peer
+                .connect_for_one_call("a view announcement")
+                .await
+                .ok()?;
             let announced = connection.call_once(|client| async move {
                 let client = ReplicationClient::from(client);
                 client.announce_view(without_deadline(), view).await

@@ -160,22 +160,47 @@ impl Peer {
         what: &'static str,
         max_in_flight: usize,
     ) -> Result<Connection, DialError> {
-        let (stream, version) = self.dial().await?;
+        Ok(self.connection(what, self.dial().await?, max_in_flight))
+    }
+
+    /// Like [`connect`](Self::connect), for one small call, which any size of segments suits.
+    pub(super) async fn connect_for_one_call(
+        &self,
+        what: &'static str,
+    ) -> Result<Connection, DialError> {
+        Ok(self.connection(what, self.dial_hedged(Duration::ZERO).await?, 1))
+    }
+
+    fn connection(
+        &self,
+        what: &'static str,
+        (stream, version): (Stream, u16),
+        max_in_flight: usize,
+    ) -> Connection {
         let (client, running) = Batcher::over(stream, version, max_in_flight);
         let peer = self.clone();
         let running = Box::pin(running.map(move |ended| peer.warn_of_end(what, ended)));
-        Ok(Connection { client, running })
+        Connection { client, running }
     }
 
     /// Dials the peer, and returns the stream and the version of the protocol on it.
     pub(super) async fn dial(&self) -> Result<(Stream, u16), DialError> {
+        // A peer that was paused completes both dials at once, in any order. A lasting connection
+        // should not get small segments by that chance.
+        self.dial_hedged(self.hedge_delay).await
+    }
+
+    /// Prefers the usual segments if their dial ends within `grace` of the hedge.
+    async fn dial_hedged(&self, grace: Duration) -> Result<(Stream, u16), DialError> {
         let small = SmallSegments(self.network.clone());
         if self.small_segments {
             return self.dial_over(&small).await;
         }
         let hedge = async {
             sleep(self.hedge_delay).await;
-            self.dial_over(&small).await
+            let dialed = self.dial_over(&small).await;
+            sleep(grace).await;
+            dialed
         };
         tokio::select! {
             biased;

@@ -87,7 +87,7 @@ pub(super) async fn ask(peer: &Peer, request: ProbeRequest) -> ProbeResult {
                 continue;
             }
         }
-        let connection = match peer.connect("a probe", 1).await {
+        let connection = match peer.connect_for_one_call("a probe").await {
             Ok(connection) => connection,
             Err(DialError::Refused(_)) => return ProbeResult::Refused,
             Err(DialError::Unreachable(_)) => {

@@ -105,15 +105,19 @@ impl Network for Path {
 
 #[tokio::test(start_paused = true)]
 async fn a_hedge_in_small_segments_passes_a_black_hole_and_delays_no_other_dial() {
-    for (case, usual, small, expected) in [
-        ("near", Some(100), Some(10), 100),
-        ("distant", Some(600), Some(1_000), 600),
-        ("black hole", Some(60_000), Some(10), 135),
-        ("failed hedge", Some(600), None, 600),
+    for (case, usual, small, one_call, lasting) in [
+        ("near", Some(100), Some(10), 100, 100),
+        ("distant", Some(600), Some(1_000), 600, 600),
+        ("black hole", Some(60_000), Some(10), 135, 260),
+        ("pause", Some(455), Some(325), 450, 455),
+        ("failed hedge", Some(600), None, 600, 600),
     ] {
         let peer = peer(Arc::new(Path { usual, small }), &Servers::default());
         let start = Instant::now();
+        peer.connect_for_one_call(case).await.expect(case);
+        assert_eq!(start.elapsed().as_millis(), one_call, "{case}");
+        let start = Instant::now();
         peer.dial().await.expect(case);
-        assert_eq!(start.elapsed().as_millis(), expected, "{case}");
+        assert_eq!(start.elapsed().as_millis(), lasting, "{case}");
     }
 }
