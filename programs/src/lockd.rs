@@ -268,7 +268,7 @@ async fn bind(servers: Vec<ServerOptions>) -> Result<Vec<Server>, BindError> {
         let memory = server.limits().memory.map(bytesize::ByteSize::b);
         let (server, name) = match server {
             ServerOptions::Pair(config) => {
-                isolation::check_names(&config, isolation::START_LOOK_UP_TIMEOUT).await?;
+                isolation::check_names_at_start(&config).await?;
                 let name = format!("server {} of the pair {}", config.me, config.servers);
                 (Server::bind(config).await?, name)
             }

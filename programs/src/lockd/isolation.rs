@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
-use super::loopback::resolve_within;
+use super::loopback::{LOOK_UP_TIMEOUT, resolve_within};
 use lockservice::server::{BindError, ServerConfig};
 use lockservice::transport::{Addr, AddrError};
 
 /// How long [`check_names`] may delay a start. A stopping peer with the only copy of the state
 /// waits 4 s for this server, and a resolver waits 5 s for a nameserver that is down.
-pub(super) const START_LOOK_UP_TIMEOUT: Duration = Duration::from_millis(500);
+const START_LOOK_UP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Why a server cannot have a value of the option.
 #[derive(Debug, thiserror::Error)]
@@ -36,6 +36,18 @@ pub(super) fn parse_address(text: &str) -> Result<Addr, OptionError> {
 
 pub(super) const fn refuse_for_member(_: &str) -> Result<Addr, OptionError> {
     Err(OptionError::Member)
+}
+
+/// Runs [`check_names`] before a start. What a slow resolver reveals later is logged as an error.
+pub(super) async fn check_names_at_start(config: &ServerConfig) -> Result<(), BindError> {
+    check_names(config, START_LOOK_UP_TIMEOUT).await?;
+    let config = config.clone();
+    tokio::spawn(async move {
+        if let Err(error) = check_names(&config, LOOK_UP_TIMEOUT).await {
+            tracing::error!("{error}");
+        }
+    });
+    Ok(())
 }
 
 /// Refuses an isolation address that is another name for the host of either server. A name that

@@ -228,6 +228,42 @@ pub(crate) fn silent_address() {
     assert!(!status.contains("At A"), "{status}");
 }
 
+/// Answers a DNS query for any name with the IPv4 address of host B.
+fn resolve_to_b(query: &[u8]) -> Vec<u8> {
+    const TYPE_A_CLASS_IN: [u8; 4] = [0, 1, 0, 1];
+    let mut reply = query.to_vec();
+    reply[2..4].copy_from_slice(&[0x81, 0x80]); // a recursive response without an error
+    if query.ends_with(&TYPE_A_CLASS_IN) {
+        reply[7] = 1; // the number of answers
+        reply.extend([0xc0, 12]); // a pointer to the name in the question
+        reply.extend(TYPE_A_CLASS_IN);
+        reply.extend([0, 0, 0, 60, 0, 4, 10, 77, 0, 2]); // TTL, length and address
+    }
+    reply
+}
+
+pub(crate) fn slow_alias() {
+    let mut lan = Lan::new();
+    lan.ask_silent_name_server(Host::A, 1);
+    lan.add_name_server(Host::A, ROUTER);
+    let socket = lan.visit(ROUTER, async || {
+        std::net::UdpSocket::bind((ROUTER.ip(), 53))
+    });
+    let socket = socket.expect("a free port");
+    socket.set_nonblocking(true).expect("it is open");
+    lan.start(Host::A, &["--isolation-address=alias:9"]);
+    wait("the error", || {
+        let mut query = [0; 512];
+        while let Ok((length, from)) = socket.recv_from(&mut query) {
+            socket
+                .send_to(&resolve_to_b(&query[..length]), from)
+                .expect("it is sent");
+        }
+        let is_error = |line: &str| line.contains("ERROR") && line.contains("a third machine");
+        lan.server(Host::A).log().lines().any(is_error)
+    });
+}
+
 pub(crate) fn check() {
     let lan = Lan::new();
     lan.set_names(

@@ -230,6 +230,13 @@ impl Lan {
         self.filter(Host::C, "udp dport 53 counter drop");
     }
 
+    /// Makes `host` ask the name server on `server` after those that it has.
+    pub(crate) fn add_name_server(&self, host: Host, server: Host) {
+        let file = self.file(host, "resolv");
+        let earlier = fs::read_to_string(&file).expect("it has some");
+        fs::write(file, format!("{earlier}nameserver {}\n", server.ip())).expect("written");
+    }
+
     /// Makes `host` send packets for `ip` to a machine that does not exist, and wait for answers.
     ///
     /// Without this, the kernel reports after three seconds that nobody has the address.

@@ -27,7 +27,7 @@ const AT_ONCE: usize = 10;
 /// The name of a test, and its function.
 type Scenario = (&'static str, fn());
 
-const SCENARIOS: [Scenario; 48] = [
+const SCENARIOS: [Scenario; 49] = [
     (
         "a_restart_of_both_servers_keeps_the_records_of_jobs",
         routine::both_restart,
@@ -87,6 +87,10 @@ const SCENARIOS: [Scenario; 48] = [
     (
         "an_isolation_address_is_checked_before_the_start",
         isolation::check,
+    ),
+    (
+        "a_wrong_isolation_address_is_logged_if_it_resolves_after_the_start",
+        isolation::slow_alias,
     ),
     (
         "a_server_that_is_the_first_process_of_a_container_exits_on_sigterm",
