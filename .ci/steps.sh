@@ -30,6 +30,9 @@ LOADS=(
     thousands_of_handshakes a_hundred_distant_clerks
 )
 
+# The ignored tests of `library` that other tests run, as their child processes.
+CHILDREN=(fence::the_part_of_a_child leader_example::a_replica a_scenario_that_fails_in_a_child)
+
 check_features() {
     local features
     for features in "${FEATURES[@]}"; do
@@ -41,7 +44,7 @@ check_features() {
 check_extras() {
     local test=(cargo test --locked --features "$EXTRAS")
     "${test[@]}" --test system -- traces hostile::overload --include-ignored --skip of_a_processor
-    "${test[@]}" --test memory
+    "${test[@]}" --test memory -- --include-ignored
     # Users copy the example, so its own manifest must name all the features that it needs.
     cargo check --locked --package lockservice-axum-example
 }
@@ -53,10 +56,11 @@ check_exhaustively() {
     command -v systemd-analyze >/dev/null || skip "schedules have no oracle: there is no systemd"
     install_nginx || skip "the configuration for nginx is not tested: there is no nginx"
     cargo test --locked --lib --test simulation --test shapes -- --ignored
-    cargo test --locked --test library -- --ignored ids_rise that_give_up callers_with_a_time
+    cargo test --locked --test library -- --ignored "${CHILDREN[@]/#/--skip=}"
     cargo test --locked --test system -- --ignored --skip hostile::overload "${LOADS[@]/#/--skip=}"
     cargo test --locked --test system -- --ignored --test-threads=1 "${LOADS[@]}"
     LONG_TESTS=1 cargo test --locked --test system -- locks::owned::queue
+    LONG_TESTS=1 cargo test --locked --test system -- the_age_of_its_snapshot
     cargo test --locked --bin lockservice-loads
     PROPTEST_CASES=512 cargo test --locked --lib -- properties checker::
     SIM_SEEDS=1..12 cargo test --locked --test simulation -- --include-ignored of_a_pair
@@ -222,16 +226,34 @@ check_node() {
     LOCKD=$bin/lockd node/run-tests
 }
 
+# Builds the Python and Node packages. $1 is the directory of the programs.
+build_clients() {
+    from_conda npm nodejs
+    if [[ -z ${has_installed_wheel-} ]]; then
+        LOCKD=$1/lockd python/run-tests --version # only builds and installs the package
+        has_installed_wheel=1
+    fi
+    node/run-tests build
+}
+
+# Runs the cells of the contract that the steps `test`, `python` and `node` leave out.
+check_contract() {
+    local bin ways venv=${CARGO_TARGET_DIR:-target}/python/venv
+    cargo test --locked --test contract -- --ignored
+    bin=$(programs)
+    build_clients "$bin"
+    for ways in python/tests/contract node/test; do
+        CONTRACT_WAYS=$PWD/$ways/ways.toml PATH=$(realpath "$venv/bin"):$PATH \
+            cargo test --locked --test contract -- --ignored
+    done
+}
+
 # Runs a few seeds of the stress test, with the clients of every language.
 check_under_stress() {
     local bin venv=${CARGO_TARGET_DIR:-target}/python/venv
     install_nginx || { skip "the stress test needs nginx and its stream module" && return; }
-    from_conda npm nodejs
     bin=$(programs)
-    if [[ -z ${has_installed_wheel-} ]]; then
-        LOCKD=$bin/lockd python/run-tests --version # only builds and installs the package
-    fi
-    node/run-tests build
+    build_clients "$bin"
     cargo build --locked --quiet --example graceful_shutdown
     "$venv/bin/python" scripts/check-jobs "$bin"
     "$venv/bin/python" scripts/check-shutdown "$bin"
@@ -356,7 +378,7 @@ step() {
         test) cargo test --locked ;;
         root) cargo test --locked "${ROOT_TESTS[@]}" ;;
         exhaustive) check_exhaustively ;;
-        contract) cargo test --locked --test contract -- --ignored ;;
+        contract) check_contract ;;
         loads) tests/loads/run check ;;
         fencing) check_fencing ;;
         extras) check_extras ;;

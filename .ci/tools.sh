@@ -53,10 +53,12 @@ from_debian() {
 }
 
 # Installs the programs that tests call. programs/tests/hosts needs network namespaces and packet
-# filters.
+# filters, and programs/tests/completion needs the shells.
 install_tools() {
     from_debian ip iproute2 && from_debian ss iproute2 && from_debian nft nftables &&
-        from_debian curl && from_debian jq && from_debian openssl && from_debian python3
+        from_debian curl && from_debian jq && from_debian openssl && from_debian python3 &&
+        from_debian zsh && from_debian fish &&
+        { [[ -f /usr/share/bash-completion/bash_completion ]] || from_debian bash-completion; }
 }
 
 # Puts Debian's nginx with its stream module on the PATH. Installed, it would start a service.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import re
 import shutil
 import signal
@@ -386,8 +387,10 @@ def test_the_example_program_runs_against_lockd_dev() -> None:
     assert re.fullmatch(r"a thread holds jobs/nightly .*\na task holds account/7 .*\n", output)
 
 
-@pytest.mark.skipif(not shutil.which("redis-server"), reason="there is no redis-server")
 def test_the_benchmark_runs() -> None:
+    if not shutil.which("redis-server"):
+        assert not os.environ.get("FAIL_ON_SKIP"), "the test cannot run without redis-server"
+        pytest.skip("there is no redis-server")
     script = ROOT / "python/benches/compare.py"
     command = [sys.executable, script, "--lockd", LOCKD, "--rounds=2", "--seconds=0.1"]
     output = subprocess.check_output(command, text=True)

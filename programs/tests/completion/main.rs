@@ -12,6 +12,7 @@ use std::process::{ExitCode, Stdio};
 use libtest_mimic::{Arguments, Completion, Trial};
 use lockservice::Clerk;
 use lockservice::testkit::{Pair, PairOptions};
+use lockservice_test_support::skip::skipped;
 use tempfile::TempDir;
 use tokio::process::Command;
 use tokio::runtime::Runtime;
@@ -41,8 +42,7 @@ fn trial(name: &str, needed: &'static [&str], test: impl AsyncFnOnce() + Send + 
     };
     Trial::ignorable_test(name, move || {
         if let Some(missing) = needed.iter().find(|file| !is_installed(file)) {
-            let why = format!("{missing} is not installed");
-            return Ok(Completion::ignored_with(why));
+            return Ok(skipped(&format!("{missing} is not installed")));
         }
         Runtime::new().expect("a runtime").block_on(test());
         Ok(Completion::Completed)

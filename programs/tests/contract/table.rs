@@ -12,6 +12,7 @@ use futures::future::{join_all, ready};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use libtest_mimic::{Arguments, Completion, Trial};
 use lockservice_test_support::deployment::Engine;
+use lockservice_test_support::skip::skipped;
 use lockservice_test_support::wait::Verdict;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::runtime::Builder;
@@ -105,9 +106,12 @@ fn test_of<'a>(
     let name = format!("{}::{}::{engine}", situation.name, way.name);
     let exception = page.exception(situation, way);
     let exception = exception.map(|reason| format!("exception: {reason}"));
-    if let Some(why) = exception.or_else(|| missing_program(way)) {
+    if let Some(why) = exception {
         let ignored = || Ok(Completion::ignored_with(why));
         return (Trial::ignorable_test(name, ignored), None);
+    }
+    if let Some(why) = missing_program(way) {
+        return (Trial::ignorable_test(name, move || Ok(skipped(&why))), None);
     }
     let (verdict, judged) = oneshot::channel();
     let trial = Trial::test(&name, || judged.blocking_recv()?);

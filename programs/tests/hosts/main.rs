@@ -19,6 +19,7 @@ mod vanished;
 use std::process::ExitCode;
 
 use libtest_mimic::{Arguments, Completion, Trial};
+use lockservice_test_support::skip::skipped;
 
 /// How many scenarios run at once. They mostly wait, but each starts dozens of processes, and more
 /// would stretch a brief fault to a whole peer timeout on two cores.
@@ -232,8 +233,7 @@ fn main() -> ExitCode {
         let missing = missing.clone();
         Trial::ignorable_test(name, move || {
             if let Some(why) = missing {
-                eprintln!("skipped: {name}: {why}");
-                return Ok(Completion::ignored_with(why));
+                return Ok(skipped(&why));
             }
             scenario();
             Ok(Completion::Completed)

@@ -19,15 +19,12 @@ fn main() -> ExitCode {
     libtest_mimic::run(&Arguments::from_args(), trials()).exit_code()
 }
 
-#[expect(
-    clippy::disallowed_methods,
-    reason = "the harness passes no settings in"
-)]
 fn trials() -> Vec<Trial> {
     vec![
         trial!(compacted::a_small_member_keeps_its_log_within_its_limit),
+        // It takes long: `.ci/run extras` runs it.
         trial!(compacted::a_member_of_the_manifest_keeps_its_log_within_its_limit)
-            .with_ignored_flag(std::env::var_os("LONG_TESTS").is_none()),
+            .with_ignored_flag(true),
         trial!(idle::members_with_hardly_any_locks_fit_into_the_smallest_limit),
         trial!(refused::a_client_that_locks_for_ever_is_refused_and_costs_no_server),
         trial!(synced::a_lone_primary_near_its_limit_survives_the_return_of_its_backup),
@@ -43,7 +40,7 @@ macro_rules! trial {
             let runtime = tokio::runtime::Runtime::new()?;
             Ok(match runtime.block_on($module::$name()) {
                 Ok(()) => libtest_mimic::Completion::Completed,
-                Err(reason) => libtest_mimic::Completion::ignored_with(reason),
+                Err(reason) => lockservice_test_support::skip::skipped(&reason),
             })
         })
     };

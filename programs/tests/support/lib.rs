@@ -12,6 +12,7 @@
 pub mod deployment;
 pub mod launch;
 pub mod process_group;
+pub mod skip;
 pub mod terminal;
 pub mod testbed;
 pub mod wait;
