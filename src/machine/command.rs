@@ -258,8 +258,8 @@ pub enum Outcome {
     Refused(Refusal),
 }
 
-/// The part of a lock that a command has changed. A queue entry is named by its ticket, the op
-/// number of the command that made it.
+/// The part of a lock that a command has changed. A queue entry is named by its arrival number, the
+/// op number of the command that made it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Touched {
     /// It was locked or unlocked as an unowned lock.

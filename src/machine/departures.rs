@@ -90,7 +90,7 @@ impl Machine {
         let Some(QueueEntry {
             request,
             grant: None,
-        }) = lock.entry(own.ticket)
+        }) = lock.entry(own.arrival)
         else {
             return false;
         };
@@ -103,7 +103,7 @@ impl Machine {
         let mut most = request.mode.most_holders();
         let ahead = lock
             .entries(OpNumber(0))
-            .take_while(|(ticket, _)| *ticket < own.ticket);
+            .take_while(|(arrival, _)| *arrival < own.arrival);
         for (_, entry) in ahead.filter(|(_, entry)| !departures.include(*entry)) {
             weight += u64::from(entry.request.weight.get());
             most = most.min(entry.request.mode.most_holders());

@@ -30,7 +30,7 @@ use std::time::Duration;
 use self::census::{Census, Frequency, Keys};
 use self::horizon::Horizons;
 use self::queue::Queue;
-use super::owned::{AcquireRequest, Grant, Owner, Ticket};
+use super::owned::{AcquireRequest, Arrival, Grant, Owner};
 use super::{BreakNote, Machine, footprint};
 use crate::config::MAX_SHOWN_BYTES;
 use crate::service::{
@@ -110,10 +110,10 @@ struct Grants {
     uncounted: usize,
     horizons: Horizons,
     /// When each entry that had to wait has joined its queue.
-    queued: BTreeMap<Ticket, UnixTime>,
+    queued: BTreeMap<Arrival, UnixTime>,
     max_queued: usize,
-    /// An entry with a later ticket was granted at once, unless it is in `queued`.
-    queued_after: Ticket,
+    /// An entry with a later arrival number was granted at once, unless it is in `queued`.
+    queued_after: Arrival,
     /// The position of the last grant.
     last: Position,
     /// The server's wall clock.
@@ -191,9 +191,9 @@ impl Machine {
     }
 
     /// Notes that a waiter has left its queue without the lock.
-    pub(super) fn forget_waiter(&mut self, ticket: Ticket) {
+    pub(super) fn forget_waiter(&mut self, arrival: Arrival) {
         if let Some(grants) = &mut self.history.0 {
-            grants.queued.remove(&ticket);
+            grants.queued.remove(&arrival);
         }
     }
 
@@ -201,7 +201,7 @@ impl Machine {
     pub(super) fn record_end(
         &mut self,
         name: &LockName,
-        (ticket, request, grant): (Ticket, AcquireRequest, Grant),
+        (arrival, request, grant): (Arrival, AcquireRequest, Grant),
         owner: impl FnOnce(&Self) -> Option<Owner>,
         Ending { end, note }: Ending<'_>,
     ) {
@@ -220,7 +220,7 @@ impl Machine {
             token: grant.token,
             since: grant.since,
             until: self.clock,
-            waited_seconds: grants.take_wait(ticket, grant.since),
+            waited_seconds: grants.take_wait(arrival, grant.since),
             contended: grant.contended.is_some(),
             end,
             note: note.cloned(),
@@ -248,7 +248,7 @@ impl Grants {
             horizons,
             queued: BTreeMap::new(),
             max_queued: 2 * sixteenth / WAITER_BYTES,
-            queued_after: Ticket::default(),
+            queued_after: Arrival::default(),
             last: Position {
                 op: OpNumber(0),
                 index: 0,
@@ -287,10 +287,10 @@ impl Grants {
     }
 
     /// Returns how many seconds an entry has waited for its grant, if that is known.
-    fn take_wait(&mut self, ticket: Ticket, granted: UnixTime) -> Option<u32> {
-        match self.queued.remove(&ticket) {
+    fn take_wait(&mut self, arrival: Arrival, granted: UnixTime) -> Option<u32> {
+        match self.queued.remove(&arrival) {
             Some(queued) => u32::try_from(granted.0.saturating_sub(queued.0)).ok(),
-            None => (ticket > self.queued_after).then_some(0),
+            None => (arrival > self.queued_after).then_some(0),
         }
     }
 

@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 
 use super::digest::{self, EntryHash, Sum};
 use super::footprint;
-use super::owned::{AcquireRequest, Grant, Holder, Owned, QueueEntry, Ticket, Unowned};
+use super::owned::{AcquireRequest, Arrival, Grant, Holder, Owned, QueueEntry, Unowned};
 use super::shards::{self, Table, Walk};
 use super::usage::Usage;
 use crate::service::{LockMode, Revision};
@@ -147,8 +147,8 @@ impl Locks {
         }
     }
 
-    pub(super) fn entry_at(&self, name: &LockName, ticket: Ticket) -> Option<QueueEntry> {
-        self.owned(name)?.entry(ticket)
+    pub(super) fn entry_at(&self, name: &LockName, arrival: Arrival) -> Option<QueueEntry> {
+        self.owned(name)?.entry(arrival)
     }
 
     /// The holder with this token.
@@ -165,12 +165,12 @@ impl Locks {
         self.table.shard(shard)
     }
 
-    /// Inserts a queue entry. Returns false if its ticket is not new.
-    pub(super) fn insert(&mut self, name: &LockName, ticket: Ticket, entry: QueueEntry) -> bool {
+    /// Inserts a queue entry. Returns false if its arrival number is not new.
+    pub(super) fn insert(&mut self, name: &LockName, arrival: Arrival, entry: QueueEntry) -> bool {
         let hash = digest::of_lock(name);
-        let new = self.change(name, hash, |owned| owned.insert(ticket, entry));
+        let new = self.change(name, hash, |owned| owned.insert(arrival, entry));
         if new {
-            self.sum.add(digest::of_queue_entry(hash, ticket, &entry));
+            self.sum.add(digest::of_queue_entry(hash, arrival, &entry));
             self.entries += 1;
             self.bytes += footprint::of_queue_entry(name);
             self.waiters += u64::from(entry.grant.is_none());
@@ -180,12 +180,12 @@ impl Locks {
     }
 
     /// Removes a queue entry. The caller must then grant the lock to waiters.
-    pub(super) fn remove(&mut self, name: &LockName, ticket: Ticket) -> Option<QueueEntry> {
+    pub(super) fn remove(&mut self, name: &LockName, arrival: Arrival) -> Option<QueueEntry> {
         let hash = digest::of_lock(name);
         self.table.get(slot(hash), name)?.as_ref()?;
-        let entry = self.change(name, hash, |owned| owned.remove(ticket))?;
+        let entry = self.change(name, hash, |owned| owned.remove(arrival))?;
         self.sum
-            .remove(digest::of_queue_entry(hash, ticket, &entry));
+            .remove(digest::of_queue_entry(hash, arrival, &entry));
         self.entries -= 1;
         self.bytes -= footprint::of_queue_entry(name);
         self.waiters -= u64::from(entry.grant.is_none());
@@ -201,39 +201,39 @@ impl Locks {
         name: &LockName,
         since: UnixTime,
         mut next_revision: impl FnMut() -> Revision,
-        mut notified: impl FnMut(Ticket, AcquireRequest, Grant),
+        mut notified: impl FnMut(Arrival, AcquireRequest, Grant),
     ) {
         if self.waiters == 0 {
             return;
         }
-        while let Some(ticket) = self.owned(name).and_then(Owned::next_in_turn) {
+        while let Some(arrival) = self.owned(name).and_then(Owned::next_in_turn) {
             let grant = Grant {
                 token: Token(next_revision().0),
                 contended: None,
                 since,
             };
-            self.update(name, ticket, grant, &mut notified);
+            self.update(name, arrival, grant, &mut notified);
         }
         let unaware = self.owned(name).map(Owned::unaware);
-        for ticket in unaware.into_iter().flatten() {
-            let entry = self.entry_at(name, ticket);
+        for arrival in unaware.into_iter().flatten() {
+            let entry = self.entry_at(name, arrival);
             let Some(grant) = entry.and_then(|entry| entry.grant) else {
                 continue;
             };
             let contended = Some(next_revision());
-            self.update(name, ticket, Grant { contended, ..grant }, &mut notified);
+            self.update(name, arrival, Grant { contended, ..grant }, &mut notified);
         }
     }
 
     fn update(
         &mut self,
         name: &LockName,
-        ticket: Ticket,
+        arrival: Arrival,
         grant: Grant,
-        notified: &mut impl FnMut(Ticket, AcquireRequest, Grant),
+        notified: &mut impl FnMut(Arrival, AcquireRequest, Grant),
     ) {
         let hash = digest::of_lock(name);
-        let Some(before) = self.change(name, hash, |owned| owned.grant(ticket, grant)) else {
+        let Some(before) = self.change(name, hash, |owned| owned.grant(arrival, grant)) else {
             return;
         };
         let request = before.request;
@@ -242,10 +242,10 @@ impl Locks {
             grant: Some(grant),
         };
         self.sum
-            .remove(digest::of_queue_entry(hash, ticket, &before));
-        self.sum.add(digest::of_queue_entry(hash, ticket, &after));
+            .remove(digest::of_queue_entry(hash, arrival, &before));
+        self.sum.add(digest::of_queue_entry(hash, arrival, &after));
         self.waiters -= u64::from(before.grant.is_none());
-        notified(ticket, request, grant);
+        notified(arrival, request, grant);
     }
 
     /// Changes the entries of a lock; removes it if it is free, and shrinks it if it is unowned.
@@ -275,7 +275,7 @@ impl Locks {
     pub(super) fn queue_of(&self, name: &LockName) -> Queue {
         let entry = self.entry(name);
         let owned = self.owned(name).into_iter();
-        let entries = owned.flat_map(|owned| owned.entries(Ticket::default()));
+        let entries = owned.flat_map(|owned| owned.entries(Arrival::default()));
         Queue {
             unowned: entry.and_then(unowned).is_some(),
             entries: entries

@@ -1,8 +1,8 @@
 //! The queue of one lock that sessions own or wait for: first come, first served.
 //!
-//! Each queue entry has a ticket, the op number of its command. The queue is ordered by ticket, on
-//! every server and after every snapshot transfer. A new request waits behind the waiters, even if
-//! it could share the lock with the holders, so no waiter starves.
+//! Each queue entry has an arrival number, the op number of its command. The queue is ordered by
+//! arrival, on every server and after every snapshot transfer. A new request waits behind the
+//! waiters, even if it could share the lock with the holders, so no waiter starves.
 //!
 //! A mode limits the total weight of the holders. The next waiter is granted the lock as soon as
 //! neither its own limit nor a holder's is exceeded. Several can be granted together.
@@ -19,8 +19,8 @@ use crate::types::{
     ClientId, IdentityHash, LockName, OpNumber, Retention, Seq, SessionId, Token, UnixTime,
 };
 
-/// The op number of the command that made a queue entry.
-pub(super) type Ticket = OpNumber;
+/// The op number of the command that made a queue entry. A watch reports it as `Update::ticket`.
+pub(super) type Arrival = OpNumber;
 
 /// A session's request for the lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -64,10 +64,10 @@ pub(super) struct QueueEntry {
 }
 
 impl QueueEntry {
-    pub(super) const fn touched(&self, ticket: Ticket) -> Touched {
+    pub(super) const fn touched(&self, arrival: Arrival) -> Touched {
         match self.grant {
-            Some(_) => Touched::Holder(ticket),
-            None => Touched::Waiter(ticket),
+            Some(_) => Touched::Holder(arrival),
+            None => Touched::Waiter(arrival),
         }
     }
 }
@@ -75,7 +75,7 @@ impl QueueEntry {
 /// A holder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Holder {
-    pub(super) ticket: Ticket,
+    pub(super) arrival: Arrival,
     pub(super) request: AcquireRequest,
     pub(super) grant: Grant,
 }
@@ -105,9 +105,9 @@ pub(super) struct Owned {
     most_holders: u32,
     /// The total weight of the holders.
     weight: u64,
-    /// Ordered by ticket. Usually there is one.
+    /// Ordered by arrival number. Usually there is one.
     holders: Vec<Holder>,
-    queue: BTreeMap<Ticket, AcquireRequest>,
+    queue: BTreeMap<Arrival, AcquireRequest>,
 }
 
 impl Default for Owned {
@@ -154,21 +154,21 @@ impl Owned {
         self.unowned.is_none() && self.holders.is_empty() && self.queue.is_empty()
     }
 
-    pub(super) fn entry(&self, ticket: Ticket) -> Option<QueueEntry> {
-        if let Ok(at) = self.find(ticket) {
+    pub(super) fn entry(&self, arrival: Arrival) -> Option<QueueEntry> {
+        if let Ok(at) = self.find(arrival) {
             return self.holders.get(at).map(Holder::entry);
         }
-        let request = *self.queue.get(&ticket)?;
+        let request = *self.queue.get(&arrival)?;
         Some(QueueEntry {
             request,
             grant: None,
         })
     }
 
-    /// The position of the holder with this ticket, or where it would be inserted.
-    fn find(&self, ticket: Ticket) -> Result<usize, usize> {
+    /// The position of the holder with this arrival number, or where it would be inserted.
+    fn find(&self, arrival: Arrival) -> Result<usize, usize> {
         self.holders
-            .binary_search_by_key(&ticket, |holder| holder.ticket)
+            .binary_search_by_key(&arrival, |holder| holder.arrival)
     }
 
     pub(super) fn holders(&self) -> &[Holder] {
@@ -179,16 +179,16 @@ impl Owned {
         self.queue.len() as u64
     }
 
-    /// All queue entries from the ticket `from` on, in order: holders come before waiters.
-    pub(super) fn entries(&self, from: Ticket) -> impl Iterator<Item = (Ticket, QueueEntry)> {
+    /// All queue entries from the arrival number `from` on, in order: holders come before waiters.
+    pub(super) fn entries(&self, from: Arrival) -> impl Iterator<Item = (Arrival, QueueEntry)> {
         let (Ok(first) | Err(first)) = self.find(from);
         let holders = self.holders[first..].iter();
-        let holders = holders.map(|holder| (holder.ticket, holder.entry()));
+        let holders = holders.map(|holder| (holder.arrival, holder.entry()));
         let queue = self.queue.range(from..);
-        holders.chain(queue.map(|(ticket, request)| {
+        holders.chain(queue.map(|(arrival, request)| {
             let request = *request;
             (
-                *ticket,
+                *arrival,
                 QueueEntry {
                     request,
                     grant: None,
@@ -197,9 +197,9 @@ impl Owned {
         }))
     }
 
-    /// Inserts a queue entry. Returns false if its ticket is not new.
-    pub(super) fn insert(&mut self, ticket: Ticket, entry: QueueEntry) -> bool {
-        let (Err(at), false) = (self.find(ticket), self.queue.contains_key(&ticket)) else {
+    /// Inserts a queue entry. Returns false if its arrival number is not new.
+    pub(super) fn insert(&mut self, arrival: Arrival, entry: QueueEntry) -> bool {
+        let (Err(at), false) = (self.find(arrival), self.queue.contains_key(&arrival)) else {
             return false;
         };
         match entry.grant {
@@ -209,7 +209,7 @@ impl Owned {
                 }
                 let request = entry.request;
                 let holder = Holder {
-                    ticket,
+                    arrival,
                     request,
                     grant,
                 };
@@ -217,27 +217,27 @@ impl Owned {
                 self.weight += u64::from(request.weight.get());
                 self.most_holders = self.most_holders.min(request.mode.most_holders());
             }
-            None => drop(self.queue.insert(ticket, entry.request)),
+            None => drop(self.queue.insert(arrival, entry.request)),
         }
         true
     }
 
     /// Grants the lock to an entry, or changes its grant. Returns the entry as it was.
-    pub(super) fn grant(&mut self, ticket: Ticket, grant: Grant) -> Option<QueueEntry> {
-        if let Ok(at) = self.find(ticket) {
+    pub(super) fn grant(&mut self, arrival: Arrival, grant: Grant) -> Option<QueueEntry> {
+        if let Ok(at) = self.find(arrival) {
             let holder = self.holders.get_mut(at)?;
             let before = holder.entry();
             holder.grant = grant;
             return Some(before);
         }
-        let before = self.remove(ticket)?;
+        let before = self.remove(arrival)?;
         let grant = Some(grant);
-        self.insert(ticket, QueueEntry { grant, ..before });
+        self.insert(arrival, QueueEntry { grant, ..before });
         Some(before)
     }
 
-    pub(super) fn remove(&mut self, ticket: Ticket) -> Option<QueueEntry> {
-        if let Ok(at) = self.find(ticket) {
+    pub(super) fn remove(&mut self, arrival: Arrival) -> Option<QueueEntry> {
+        if let Ok(at) = self.find(arrival) {
             let holder = self.holders.remove(at);
             self.weight -= u64::from(holder.request.weight.get());
             if holder.request.mode.most_holders() == self.most_holders {
@@ -245,7 +245,7 @@ impl Owned {
             }
             return Some(holder.entry());
         }
-        let request = self.queue.remove(&ticket)?;
+        let request = self.queue.remove(&arrival)?;
         if self.queue.is_empty() {
             // An emptied `BTreeMap` keeps its last node allocated, and a new map has no node.
             self.queue = BTreeMap::new();
@@ -257,10 +257,10 @@ impl Owned {
     }
 
     /// The first waiter, if it can be granted the lock.
-    pub(super) fn next_in_turn(&self) -> Option<Ticket> {
-        let (ticket, request) = self.queue.first_key_value()?;
+    pub(super) fn next_in_turn(&self) -> Option<Arrival> {
+        let (arrival, request) = self.queue.first_key_value()?;
         self.has_room_for(request.mode, request.weight)
-            .then_some(*ticket)
+            .then_some(*arrival)
     }
 
     /// The new `most_holders` after a holder has left. The search is rarely long, because most
@@ -277,7 +277,7 @@ impl Owned {
     }
 
     /// The holders that have not been notified yet that others wait.
-    pub(super) fn unaware(&self) -> Vec<Ticket> {
+    pub(super) fn unaware(&self) -> Vec<Arrival> {
         if self.queue.is_empty() {
             return Vec::new();
         }
@@ -286,7 +286,7 @@ impl Owned {
         let newest_first = self.holders.iter().rev();
         newest_first
             .take_while(|holder| holder.grant.contended.is_none())
-            .map(|holder| holder.ticket)
+            .map(|holder| holder.arrival)
             .collect()
     }
 }
@@ -302,7 +302,7 @@ pub(super) struct Owner {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct RetainedLock {
     pub(super) name: LockName,
-    pub(super) ticket: Ticket,
+    pub(super) arrival: Arrival,
     pub(super) left: Retention,
     /// Its holder, once the session has released it.
     pub(super) left_by: Option<Owner>,
