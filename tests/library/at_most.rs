@@ -1,4 +1,4 @@
-//! The exact times of a hold limit, by a paused clock. The system tests block real threads.
+//! The exact times of a hold limit, by a paused clock. `owned/at_most.rs` blocks real threads.
 
 use std::convert::Infallible;
 use std::future::pending;

@@ -16,6 +16,7 @@ mod memory_kit;
 mod mutex;
 mod names;
 mod overload;
+mod owned;
 mod partitions;
 mod recording;
 mod round_trips;

@@ -1,13 +1,15 @@
 //! Health checks, by the role and state of the servers, and the API, which says what `lockc` says.
 
 use std::io::{BufRead as _, BufReader};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use futures::future::join_all;
 use lockservice::testkit::wait_until;
 use serde_json::Value;
 
 use crate::support::group::{Group, TIMEOUT};
+use crate::support::lockc::Lockc;
+use crate::support::whole::wait_until_whole;
 
 #[tokio::test]
 async fn health_checks_tell_a_server_that_waits_from_one_that_serves() {
@@ -50,8 +52,7 @@ async fn a_server_that_hangs_makes_the_others_not_whole() {
     wait_until("the other members notice", TIMEOUT, is_degraded).await;
     assert_eq!(cluster.get(0, "/readyz").await.status, 200);
     cluster.process(2).wake();
-    let is_whole = async || cluster.get(0, "/whole").await.status == 200;
-    wait_until("the cluster is whole again", TIMEOUT, is_whole).await;
+    wait_until_whole(TIMEOUT, async || cluster.get(0, "/whole").await).await;
 }
 
 #[tokio::test]
@@ -110,7 +111,8 @@ fn rows_of_status(group: &Group) -> Rows {
 
 /// The same rows of what `lockc top` shows first.
 fn rows_of_top(group: &Group, rows: &Rows) -> Rows {
-    let mut top = Command::new(env!("CARGO_BIN_EXE_lockc"))
+    let mut top = Lockc::new()
+        .into_std()
         .args(["--servers", &group.servers().to_string(), "top"])
         .stdout(Stdio::piped())
         .spawn()

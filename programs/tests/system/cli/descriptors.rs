@@ -11,6 +11,8 @@ use lockservice::{Network, Servers, SystemNetwork};
 use lockservice_test_support::testbed::Testbed;
 use tokio::time::timeout;
 
+use crate::support::lockc::LOCKC;
+
 /// How long to wait for a server's welcome.
 const HELLO: Duration = Duration::from_millis(200);
 
@@ -69,7 +71,7 @@ async fn a_backup_without_a_descriptor_to_spare_takes_over_and_is_joined() {
 
 #[test]
 fn with_too_few_descriptors_each_program_says_so_in_one_line() {
-    for program in [env!("CARGO_BIN_EXE_lockd"), env!("CARGO_BIN_EXE_lockc")] {
+    for program in [env!("CARGO_BIN_EXE_lockd"), LOCKC] {
         let words = if program.ends_with("lockd") {
             "primary"
         } else {

@@ -1,13 +1,18 @@
 //! The programs as their users run them: options, exit codes, output and signals.
 
+mod basics;
+mod bench;
 mod config;
+mod daemon;
 mod descriptors;
 mod first_steps;
 mod jobs;
 mod lock_commands;
 mod output;
-mod programs;
+mod pairing;
 mod run;
 mod run_portable;
+mod test_dir;
 mod tutorial;
+mod usage;
 mod valgrind;

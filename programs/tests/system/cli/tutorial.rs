@@ -15,6 +15,8 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 
+use crate::support::lockc::programs;
+
 const PAGE: &str = include_str!("../../../../docs/tutorial.md");
 
 /// For each step, on a busy machine.
@@ -80,8 +82,7 @@ struct Shell {
 
 impl Shell {
     fn start(directory: &Path, servers: &str) -> Self {
-        let programs = Path::new(env!("CARGO_BIN_EXE_lockc")).parent();
-        let path = format!("{}:/usr/bin:/bin", programs.expect("a directory").display());
+        let path = format!("{}:/usr/bin:/bin", programs().display());
         let timeout = TIMEOUT.as_secs().to_string();
         let mut process = Command::new("sh")
             .current_dir(directory)

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{fs, io};
 
-use lockservice::clerk::{Obstacle, Outdated, Refusal, is_whole, status};
+use lockservice::clerk::{Obstacle, Outdated, Refusal, status};
 use lockservice::config::MAX_FRAME_BYTES;
 use lockservice::rpc::{Purpose, client_transport, dial};
 use lockservice::server::Gateway;
@@ -23,6 +23,8 @@ use tarpc::{client, context};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional, duplex};
 use tokio::task::JoinHandle;
+
+use crate::support::whole::wait_until_whole;
 
 const SOON: Duration = Duration::from_mins(1);
 
@@ -141,8 +143,8 @@ impl Site {
     }
 
     async fn wait_whole(&self) {
-        let is_so = async || is_whole(&status(&self.network, &self.servers, SOON).await);
-        wait_until("the servers are whole", SOON, is_so).await;
+        let reports = async || status(&self.network, &self.servers, SOON).await;
+        wait_until_whole(SOON, reports).await;
     }
 
     async fn status(&self, index: usize) -> Option<ServerStatus> {

@@ -9,6 +9,7 @@ use serde_json::Value;
 use super::release::Release;
 use super::site::Site;
 use crate::support::group::{Group, TIMEOUT};
+use crate::support::lockc::LOCKC;
 
 /// Returns the lines of a fixture in any release.
 fn all_lines(name: &str) -> BTreeSet<String> {
@@ -24,7 +25,7 @@ fn help(command: &str) -> String {
     let mut words = command.split(' ');
     let mut program = Command::new(match words.next() {
         Some("lockd") => env!("CARGO_BIN_EXE_lockd"),
-        _ => env!("CARGO_BIN_EXE_lockc"),
+        _ => LOCKC,
     });
     let shown = program
         .env_clear()

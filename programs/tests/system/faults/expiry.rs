@@ -1,5 +1,5 @@
-//! `lockc members transfer` does not restart a retention. `locks/owned/expiry.rs` has the other
-//! faults of a leader, on a paused clock.
+//! `lockc members transfer` does not restart a retention. `tests/library/owned/expiry.rs` has the
+//! other faults of a leader, on a paused clock.
 
 use std::time::Duration;
 

@@ -10,12 +10,11 @@ use futures::{StreamExt as _, stream};
 use lockservice::clerk::{BreakOutcome, Clerk};
 use lockservice::testkit::wait_until;
 use lockservice_test_support::launch::{Launch, TIMEOUT};
+use lockservice_test_support::skip::skip;
 use lockservice_test_support::testbed::Testbed;
 use rustix::fs::{CWD, Mode, OFlags, mkfifoat, open};
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use serde_json::Value;
-
-use crate::support::say_skipped;
 
 /// The names of the logs, which are also those of their files.
 const LOGS: [&str; 2] = ["audit", "history"];
@@ -306,7 +305,7 @@ async fn a_server_that_has_missed_grants_reports_the_gap_in_its_log() {
 #[tokio::test]
 async fn the_filter_of_the_manual_leaves_out_grants_that_were_only_passed_on() {
     if Command::new("jq").arg("--version").output().is_err() {
-        return say_skipped("it needs jq");
+        return skip("it needs jq");
     }
     let page = include_str!("../../../../docs/history.md");
     let (_, rest) = page

@@ -4,6 +4,7 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process;
 
 use futures::future::join_all;
+use lockservice_test_support::skip::skip;
 use rustix::process::Signal;
 use tempfile::NamedTempFile;
 use tokio::io::{AsyncWriteExt as _, copy, copy_bidirectional, sink};
@@ -14,7 +15,6 @@ use tokio::sync::watch;
 use super::api::Api;
 use crate::support::group::Group;
 use crate::support::program::Program;
-use crate::support::say_skipped;
 
 /// Runs `$WORK` as a grandchild. Every script here is run by `sh` in the examples' directory.
 const SHELL: &str = r#"exec sh lock.sh "$NAME" sh -c 'sh -c "$WORK"; :'"#;
@@ -46,7 +46,7 @@ async fn start_if_installed(group: Group, programs: [&str; 2]) -> Option<Api> {
     for program in programs {
         let version = process::Command::new(program).arg("--version").output();
         if !version.is_ok_and(|output| output.status.success()) {
-            say_skipped(format!("the HTTP examples need {program}"));
+            skip(&format!("the HTTP examples need {program}"));
             return None;
         }
     }

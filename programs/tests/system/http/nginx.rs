@@ -3,6 +3,7 @@
 use std::fs;
 
 use lockservice::testkit::{Proxy, wait_until};
+use lockservice_test_support::skip::skip;
 use rustix::process::Signal;
 use tokio::net::UnixStream;
 use tokio::process::Command;
@@ -11,7 +12,6 @@ use tokio::time::timeout;
 use super::api::Api;
 use crate::support::group::{Group, TIMEOUT};
 use crate::support::program::Program;
-use crate::support::say_skipped;
 
 const NGINX: &str = "nginx";
 
@@ -36,7 +36,7 @@ fn configuration(listen: &str, servers: &[String]) -> String {
 /// Starts nginx before `servers`, and adds its address to those of `api`. `None` without nginx.
 async fn start(api: &mut Api, servers: &[String]) -> Option<Program> {
     if Command::new(NGINX).arg("-v").output().await.is_err() {
-        say_skipped(format!("the recipe for a reverse proxy needs {NGINX}"));
+        skip(&format!("the recipe for a reverse proxy needs {NGINX}"));
         return None;
     }
     let listen = api.group.socket("proxy");

@@ -1,5 +1,6 @@
 //! What locks promise, whatever the servers do.
 
+mod json;
 mod order;
 mod owned;
 mod settings;

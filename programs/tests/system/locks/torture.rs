@@ -13,6 +13,7 @@ use tempfile::TempDir;
 use tokio::time::{Instant, sleep_until};
 
 use crate::support::edition::rounds;
+use crate::support::lockc::{LOCKC, Lockc};
 
 /// Longer than any step takes, even on a busy machine.
 const TIMEOUT: Duration = Duration::from_mins(2);
@@ -44,7 +45,7 @@ impl Torture {
             "--history",
             &history,
         ];
-        let program = Path::new(env!("CARGO_BIN_EXE_lockc"));
+        let program = Path::new(LOCKC);
         let args = fixed.iter().chain(args);
         let process = Process::start("lockc", program, args, directory.path().join("output"))
             .expect("lockc runs");
@@ -183,7 +184,8 @@ async fn the_locks_of_users_are_left_alone_and_an_interrupt_ends_it_early() {
 fn without_a_server_there_is_no_verdict() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().display();
-    Command::new(env!("CARGO_BIN_EXE_lockc"))
+    Lockc::new()
+        .into_assert()
         .args(["--servers", &format!("unix:{path}/a,unix:{path}/b")])
         .args(["--timeout", "200ms", "torture", "--duration", "1s"])
         .assert()

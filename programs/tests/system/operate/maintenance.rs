@@ -15,7 +15,7 @@ async fn replace(site: &mut Site, server: usize, listed_at: &str) {
     ));
     site.start_one(server).await;
     site.sh(&format!("lockc members add {}", site.addresses[server]));
-    site.until_whole();
+    site.until_whole().await;
 }
 
 #[tokio::test]
@@ -29,7 +29,7 @@ async fn a_rolling_restart_and_the_return_of_a_lost_server() {
             site.kill(server);
             application.check(&site);
             site.start_one(server).await;
-            site.until_whole();
+            site.until_whole().await;
         }
         application.stop().await;
     }
@@ -58,7 +58,7 @@ async fn growing_a_cluster_of_one_and_replacing_and_moving_a_member() {
     site.terminate(1).await;
     site.addresses[1] = site.elsewhere(1);
     site.start_one(1).await;
-    site.until_whole();
+    site.until_whole().await;
     application.check(&site);
     application.stop().await;
 }
@@ -98,7 +98,7 @@ async fn an_old_copy_of_a_member_gives_way_to_the_real_one() {
     site.sh("cp -a data0 data3");
     site.start_one(0).await;
     let mut application = Application::start(&site).await;
-    site.until_whole();
+    site.until_whole().await;
     let members = || site.json("lockc members list --json")["members"].take();
     poll("no member lags", members, |it| {
         (0..3).all(|member| it[member]["lag"] == 0)
@@ -118,16 +118,16 @@ async fn an_old_copy_of_a_member_gives_way_to_the_real_one() {
     site.addresses[0] = site.elsewhere(0);
     site.start_one(0).await;
     assert_eq!(site.process_mut(COPY).wait(TIMEOUT).await.code(), Some(70));
-    site.until_whole();
+    site.until_whole().await;
 
     // The real member leads when it is killed, so it has acknowledged nothing to the next leader.
     site.sh(&format!("lockc members transfer {}", site.addresses[0]));
-    site.until_whole();
+    site.until_whole().await;
     site.kill(0);
     let (_, log) = site.member(COPY, &site.elsewhere(1)).run(site.path()).await;
     assert!(log.contains("is an older copy"), "{log}");
     site.start_one(0).await;
-    site.until_whole();
+    site.until_whole().await;
     application.check(&site);
     application.stop().await;
 }

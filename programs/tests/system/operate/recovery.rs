@@ -3,9 +3,10 @@
 use std::process::Command;
 use std::time::Duration;
 
+use lockservice_test_support::skip::skip;
+
 use super::application::Application;
 use super::site::{CLUSTER, PAIR, Site};
-use crate::support::say_skipped;
 
 const PAGE: &str = include_str!("../../../../docs/operations.md");
 
@@ -66,7 +67,7 @@ async fn a_listing_is_put_back_by_an_import_and_by_the_released_script() {
         include_str!("restore-0.6.0.sh"),
     ] {
         if restore.contains("jq") && Command::new("jq").arg("--version").output().is_err() {
-            return say_skipped("the released script needs jq");
+            return skip("the released script needs jq");
         }
         site.sh("lockc ls --json > locks.json");
         site.kill_all();
@@ -104,7 +105,7 @@ async fn a_new_cluster_after_the_loss_of_a_majority() {
     );
     site.sh("rm -r data0 data1; mv data2 old");
     site.start_all().await;
-    site.initialize();
+    site.initialize().await;
     put_back_and_check(&site, application);
 }
 

@@ -1,11 +1,13 @@
 //! Servers on loopback addresses, and the shell of their operator.
 
-use std::path::Path;
 use std::process::Command;
 
 use lockservice_test_support::launch::{Launch, TIMEOUT};
-use lockservice_test_support::testbed::{Testbed, layer, poll};
+use lockservice_test_support::testbed::{Testbed, layer};
 use serde_json::Value;
+
+use crate::support::lockc::programs;
+use crate::support::whole::wait_until_whole;
 
 pub(super) const PAIR: &[&str] = &["127.0.0.1", "127.0.0.2"];
 pub(super) const CLUSTER: &[&str] = &["127.0.0.1", "127.0.0.2", "127.0.0.3"];
@@ -28,15 +30,15 @@ impl Site {
             profile: "",
         };
         site.start_all().await;
-        site.initialize();
+        site.initialize().await;
         site
     }
 
-    pub(super) fn initialize(&self) {
+    pub(super) async fn initialize(&self) {
         if self.size() != 2 {
             self.sh("lockc members init");
         }
-        self.until_whole();
+        self.until_whole().await;
     }
 
     pub(super) fn host(&self, server: usize) -> &str {
@@ -74,13 +76,13 @@ impl Site {
         for server in (0..self.size()).rev() {
             self.terminate(server).await;
             self.start_one(server).await;
-            self.until_whole();
+            self.until_whole().await;
         }
     }
 
-    pub(super) fn until_whole(&self) -> Value {
-        let status = || self.json("lockc status --json || true");
-        poll("the servers are whole", status, |it| it["whole"] == true)
+    pub(super) async fn until_whole(&self) {
+        let status = async || self.json("lockc status --json || true");
+        wait_until_whole(TIMEOUT, status).await;
     }
 
     #[expect(
@@ -88,11 +90,10 @@ impl Site {
         reason = "the scripts need the caller's tools"
     )]
     pub(super) fn shell(&self, script: &str) -> Command {
-        let programs = Path::new(env!("CARGO_BIN_EXE_lockc")).with_file_name("");
         let path = std::env::var("PATH").unwrap_or_default();
         let mut shell = Command::new("sh");
         shell.current_dir(self.path()).env_clear();
-        shell.env("PATH", format!("{}:{path}", programs.display()));
+        shell.env("PATH", format!("{}:{path}", programs().display()));
         shell.env("LOCK_SERVERS", self.list());
         shell.env("LOCK_TIMEOUT", "30s");
         shell.args(["-ec", &format!("{}\n{script}", self.profile)]);

@@ -2,11 +2,12 @@
 
 use std::io;
 
-use lockservice::testkit::wait_until;
 use lockservice_test_support::testbed::{Testbed, layer};
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::UnixStream;
+
+use super::whole::wait_until_whole;
 
 pub(crate) use lockservice_test_support::launch::TIMEOUT;
 
@@ -75,8 +76,7 @@ impl Group {
         if self.size() > 2 {
             self.lockc(&["members", "init"]).assert().success();
         }
-        let is_whole = async || self.get(0, "/whole").await.status == 200;
-        wait_until("all are in sync", TIMEOUT, is_whole).await;
+        wait_until_whole(TIMEOUT, async || self.get(0, "/whole").await).await;
     }
 
     pub(crate) async fn get(&self, server: usize, path: &str) -> Answer {

@@ -4,6 +4,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
 use tokio::io::{
     AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader,
 };
@@ -79,6 +80,50 @@ impl Program {
     pub(crate) async fn exited(&mut self) -> ExitStatus {
         let status = timeout(TIMEOUT, self.child.wait()).await;
         status.expect("it ends in time").expect("it is ours")
+    }
+
+    /// Writes a line to its stdin, and returns the answer.
+    pub(crate) async fn answer(&mut self, line: &str) -> String {
+        self.tell(line).await;
+        self.line().await
+    }
+
+    /// Returns the next line of stderr.
+    pub(crate) async fn complaint(&mut self) -> String {
+        next_line(&mut self.stderr).await
+    }
+
+    /// Closes its stdin, and waits until it ends.
+    pub(crate) async fn ended(mut self) -> Ended {
+        self.close_stdin();
+        let (stdout, stderr) = self.rest().await;
+        Ended {
+            code: self.exited().await.code(),
+            stdout,
+            stderr,
+        }
+    }
+}
+
+/// The result of a program.
+#[derive(Debug)]
+pub(crate) struct Ended {
+    pub(crate) code: Option<i32>,
+    pub(crate) stdout: String,
+    pub(crate) stderr: String,
+}
+
+impl Ended {
+    pub(crate) fn json(&self) -> Value {
+        serde_json::from_str(&self.stdout).unwrap_or_else(|error| panic!("{error}: {self:?}"))
+    }
+
+    /// Returns the words of each line of stdout.
+    pub(crate) fn words(&self) -> Vec<Vec<&str>> {
+        let lines = self.stdout.lines();
+        lines
+            .map(|line| line.split_whitespace().collect())
+            .collect()
     }
 }
 

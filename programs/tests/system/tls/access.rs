@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::certificates::Identity;
 use super::pair::{HOSTS, Pair, TIMEOUT};
+use crate::support::lockc::LOCKC;
 
 const POLICY: &str = r#"
 [[identity]]
@@ -145,8 +146,7 @@ async fn a_client_that_may_not_look_does_not_wait_for_itself() {
     let (pair, clients) = start(POLICY).await;
     let servers = format!("--servers={}", pair.addresses.join(","));
     let tls = clients.billing.options();
-    let lockc = env!("CARGO_BIN_EXE_lockc");
-    let mut nested = vec!["run", "secret", "--", lockc, &servers];
+    let mut nested = vec!["run", "secret", "--", LOCKC, &servers];
     nested.extend(tls.iter().map(String::as_str));
     nested.extend(["run", "secret", "--", "true"]);
     let (code, _, said) = run(&pair, &clients.billing, &nested);

@@ -3,13 +3,13 @@
 use std::fs;
 
 use assert_cmd::Command;
-use lockservice::testkit::wait_until;
 use lockservice_test_support::testbed::{Testbed, layer};
 use serde_json::Value;
 
 use super::certificates::{Ca, Identity};
 use super::pair::TIMEOUT;
 use super::torture::Torture;
+use crate::support::whole::wait_until_whole;
 
 /// The first three begin the cluster.
 pub(super) const HOSTS: [&str; 5] = [
@@ -71,15 +71,13 @@ impl Cluster {
 
     /// Waits until all three serve. `client`: none for one without TLS.
     pub(super) async fn wait_until_whole(&self, client: Option<&Identity>) {
-        let args = ["status", "--json"];
-        let is_whole = async || {
-            let mut lockc = self.lockc(&args);
+        let status = async || {
+            let mut lockc = self.lockc(&["status", "--json"]);
             lockc.args(client.map(Identity::options).unwrap_or_default());
             let output = lockc.output().expect("lockc runs").stdout;
-            let status: Value = serde_json::from_slice(&output).expect("JSON");
-            status["whole"] == true
+            serde_json::from_slice::<Value>(&output).expect("JSON")
         };
-        wait_until("the cluster is whole", TIMEOUT, is_whole).await;
+        wait_until_whole(TIMEOUT, status).await;
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use lockservice::testkit::{Direction, Proxy};
 
 use super::pair::{Pair, TIMEOUT};
+use crate::support::lockc::Lockc;
 
 #[tokio::test]
 async fn a_client_300_ms_away_runs_a_job_under_a_free_lock() {
@@ -14,10 +15,7 @@ async fn a_client_300_ms_away_runs_a_job_under_a_free_lock() {
     for direction in [Direction::Requests, Direction::Replies] {
         proxy.delay(direction, Duration::from_millis(300));
     }
-    let mut lockc = tokio::process::Command::new(env!("CARGO_BIN_EXE_lockc"));
-    lockc
-        .env_clear()
-        .env("LOCK_SERVERS", proxy.addr().to_string());
+    let mut lockc = Lockc::at(proxy.addr()).into_tokio();
     lockc.args(pair.ca.client("distant").options());
     lockc.args("--no-discovery run -n --timeout 30s --lease 1m x true".split(' '));
     let output = tokio::time::timeout(TIMEOUT, lockc.output()).await;

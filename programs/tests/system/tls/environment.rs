@@ -8,6 +8,7 @@ use assert_cmd::Command;
 use lockservice::{ClerkBuilder, Error};
 
 use super::pair::{HOSTS, Pair, TIMEOUT};
+use crate::support::lockc::Lockc;
 
 /// The test runs itself as the application, with this variable set.
 const IS_APPLICATION: &str = "TEST_APPLICATION";
@@ -56,7 +57,7 @@ async fn an_application_reads_the_variables_of_lockc() {
     for variables in [&[cert, key, ca][..], &[token, ca]] {
         let said = run_application(variables);
         assert!(said.contains("Ok(true)"), "{said}");
-        let mut lockc = Command::new(env!("CARGO_BIN_EXE_lockc"));
+        let mut lockc = Lockc::new().into_assert();
         lockc.args(["unlock", "a"]);
         assert_eq!(run(lockc, variables), "true\n");
     }

@@ -3,12 +3,12 @@
 use std::fs;
 use std::process::Command;
 
+use lockservice_test_support::skip::skip;
 use rustls::pki_types::pem::{PemObject as _, SectionKind};
 
 use super::certificates::{Ca, numbered, text};
 use super::check::check;
 use super::pair::{HOSTS, Pair};
-use crate::support::say_skipped;
 
 fn with_bom(text: &str) -> Vec<u8> {
     format!("\u{feff}{text}").into()
@@ -77,7 +77,7 @@ fn a_version_1_certificate_is_named_as_such() {
 #[test]
 fn an_unsupported_file_is_refused_with_the_command_that_helps() {
     if Command::new("openssl").arg("version").output().is_err() {
-        return say_skipped("files that OpenSSL writes: it needs `openssl`");
+        return skip("files that OpenSSL writes: it needs `openssl`");
     }
     let pair = Pair::new();
     for (command, is_key, expected) in [

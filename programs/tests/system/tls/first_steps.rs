@@ -3,7 +3,6 @@
 use std::fs;
 use std::path::Path;
 
-use assert_cmd::Command;
 use lockservice::testkit::{Reserved, wait_until};
 use lockservice_test_support::launch::Launch;
 use tempfile::TempDir;
@@ -11,6 +10,7 @@ use tempfile::TempDir;
 use super::certificates::Identity;
 use super::pair::{HOSTS, Pair, TIMEOUT};
 use super::reload::RELOADED;
+use crate::support::lockc::Lockc;
 
 /// A directory with the policy that the page shows.
 fn place() -> TempDir {
@@ -38,8 +38,8 @@ async fn try_with(options: &[&str], servers: usize) {
     assert_eq!(ignored.expect("git ignores the keys"), "*-key.pem\n");
 
     let lockc = |args: &[&str]| {
-        let mut lockc = Command::new(env!("CARGO_BIN_EXE_lockc"));
-        lockc.timeout(TIMEOUT).env_clear().current_dir(place.path());
+        let mut lockc = Lockc::new().into_assert();
+        lockc.current_dir(place.path());
         lockc.arg(&addresses).args(args);
         lockc
     };

@@ -9,6 +9,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use super::certificates::{Ca, Identity};
+use crate::support::whole::wait_until_whole;
 pub(crate) use lockservice_test_support::launch::TIMEOUT;
 
 /// Each server has a host of its own.
@@ -110,27 +111,17 @@ impl Pair {
 
     /// Waits until both serve. `client`: none for one without TLS.
     pub(crate) async fn wait_until_whole(&self, client: Option<&Identity>) {
-        let is_whole = |status: &Value| status["whole"] == true;
-        self.wait_for("the pair is whole", client, is_whole).await;
+        wait_until_whole(TIMEOUT, async || self.status(client)).await;
     }
 
     /// Waits until TLS keeps the first server from the second.
     pub(crate) async fn wait_until_apart(&self, client: &Identity) {
-        let is_apart = |status: &Value| {
+        let is_apart = async || {
+            let status = self.status(Some(client));
             let obstacle = status["servers"][0]["obstacle"].as_str();
             obstacle.is_some_and(|why| why.starts_with("the TLS handshake failed"))
         };
-        self.wait_for("TLS fails between the two", Some(client), is_apart)
-            .await;
-    }
-
-    async fn wait_for(
-        &self,
-        what: &str,
-        client: Option<&Identity>,
-        is_so: impl Fn(&Value) -> bool,
-    ) {
-        wait_until(what, TIMEOUT, async || is_so(&self.status(client))).await;
+        wait_until("TLS fails between the two", TIMEOUT, is_apart).await;
     }
 
     /// What `lockc status` says. `client`: none for one without TLS.

@@ -1,13 +1,13 @@
 //! `lockc torture` beside a change of the servers. No answer may be wrong, and no call may fail.
 
 use std::path::Path;
-use std::process::Command;
 
 use lockservice::testkit::{Process, wait_until};
 use serde_json::{Value, json};
 
 use super::certificates::Identity;
 use super::pair::TIMEOUT;
+use crate::support::lockc::{LOCKC, Lockc};
 
 /// A `lockc torture` that runs.
 pub(crate) struct Torture {
@@ -29,7 +29,7 @@ impl Torture {
         let args = [&["torture", "--json", "--duration=1h", &history], &load[..]].concat();
         let args = args.into_iter().map(str::to_owned);
         let args = args.chain(options.iter().cloned());
-        let lockc = Path::new(env!("CARGO_BIN_EXE_lockc"));
+        let lockc = Path::new(LOCKC);
         let process = Process::start("lockc", lockc, args, file("output")).expect("lockc runs");
         let torture = Self { process, options };
         torture.is_served().await;
@@ -44,7 +44,7 @@ impl Torture {
 
     /// The highest op number of the servers; 0 if none answers.
     fn op(&self) -> u64 {
-        let mut lockc = Command::new(env!("CARGO_BIN_EXE_lockc"));
+        let mut lockc = Lockc::new().into_std();
         lockc.args(["--timeout=300ms", "status", "--json"]);
         let output = lockc.args(&self.options).output().expect("lockc runs");
         let status: Value = serde_json::from_slice(&output.stdout).expect("JSON");

@@ -13,7 +13,6 @@ mod tickets;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
 
 use futures::future::join;
 use lockservice::testkit::wait_until;
@@ -21,7 +20,9 @@ use serde_json::Value;
 use tokio::process::Command;
 
 use crate::support::group::{Group, TIMEOUT};
+use crate::support::lockc::programs;
 use crate::support::program::Program;
+use crate::support::whole::wait_until_whole;
 
 /// Returns the first block of code below a heading of the recipes.
 fn recipe(heading: &str) -> &'static str {
@@ -77,8 +78,7 @@ impl Ended {
 impl Group {
     /// Starts a script in the group's directory, with `lockc` on its path.
     fn start_script(&self, script: &str) -> Program {
-        let programs = Path::new(env!("CARGO_BIN_EXE_lockc")).parent();
-        let path = format!("{}:/usr/bin:/bin", programs.expect("a directory").display());
+        let path = format!("{}:/usr/bin:/bin", programs().display());
         let mut shell = Command::new("sh");
         shell.args(["-c", script]).current_dir(self.path());
         shell.env_clear().env("PATH", path);
@@ -103,11 +103,9 @@ impl Group {
 
     /// Waits until any server can be lost: a busy machine may have caused a failover by itself.
     async fn leader(&self) -> usize {
-        let mut status = Value::Null;
-        wait_until("the servers are whole", TIMEOUT, async || {
+        let status: Value = wait_until_whole(TIMEOUT, async || {
             let printed = self.script("lockc status --json").await.out;
-            status = serde_json::from_str(&printed).expect("JSON");
-            status["whole"] == true
+            serde_json::from_str(&printed).expect("JSON")
         })
         .await;
         let mut servers = status["servers"].as_array().expect("servers").iter();

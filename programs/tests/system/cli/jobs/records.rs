@@ -3,7 +3,6 @@
 use std::fs;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::process::Command;
 use std::time::SystemTime;
 
 use lockservice::testkit::wait_until;
@@ -13,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::{Ended, on_both_engines, recipe};
 use crate::support::group::{Group, TIMEOUT};
+use crate::support::lockc::Lockc;
 
 const IMPORT: &str = "lockc jobs import saved.json";
 const HOUR: u64 = 3_600;
@@ -306,7 +306,7 @@ async fn an_import_does_what_rights_and_quotas_allow_and_reports_the_rest() {
 #[test]
 fn an_import_reads_from_a_socket() {
     let (closed, _) = UnixStream::pair().expect("sockets");
-    let mut lockc = Command::new(env!("CARGO_BIN_EXE_lockc"));
+    let mut lockc = Lockc::new().into_std();
     lockc.args(["--servers=unix:none", "jobs", "import", "-"]);
     let output = lockc.stdin(OwnedFd::from(closed)).output();
     let said = String::from_utf8(output.expect("it runs").stderr).expect("text");

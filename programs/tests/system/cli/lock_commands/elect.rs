@@ -8,7 +8,9 @@ use lockservice::{ServerId, Servers, Token};
 use rustix::process::Signal;
 use tokio::time::sleep;
 
-use super::fixture::{Fixture, lockc, queue, wait_for_waiters};
+use super::waiters::{queue, wait_for_waiters};
+use crate::support::fixture::Fixture;
+use crate::support::lockc::Lockc;
 use crate::support::program::Program;
 
 /// Waits until the program is elected, and returns its token.
@@ -39,12 +41,12 @@ async fn a_leader_is_shown_by_who_runs_which_command_where() {
     let fixture = Fixture::new().await;
     let mut leader = fixture.start("elect boss");
     let token = elected(&mut leader).await;
-    let told = fixture.run("show boss --json").await.json();
+    let told = fixture.output("show boss --json").await.json();
     let name = told["holders"][0]["session_name"].as_str();
     let name = name.unwrap_or_else(|| panic!("{told}"));
     let command = format!(", pid {}, `lockc elect`", leader.pid().as_raw_nonzero());
     assert!(name.contains('@') && name.ends_with(&command), "{name}");
-    let shown = fixture.run("show boss").await.stdout;
+    let shown = fixture.output("show boss").await.stdout;
     let first = shown.lines().next().unwrap_or_default();
     let expected = format!("boss is held by {name}, for ");
     assert!(first.starts_with(&expected), "{first}");
@@ -101,7 +103,7 @@ fn behind(proxies: &[Proxy], name: &str) -> Program {
         "--timeout=5s",
         "--no-discovery",
     ];
-    lockc(&addresses.join(","), &args)
+    Lockc::at(addresses.join(",")).args(args).start()
 }
 
 #[tokio::test]
@@ -112,7 +114,7 @@ async fn a_leader_that_is_cut_off_has_exited_when_its_successor_is_elected() {
         let proxies = proxies_to(servers).await;
         let mut leader = behind(&proxies, name);
         elected(&mut leader).await;
-        let mut successor = lockc(&servers.to_string(), &["elect", name]);
+        let mut successor = Lockc::at(servers).args(["elect", name]).start();
         proxies.iter().for_each(Proxy::blackhole);
         signal.inspect(|signal| leader.send(*signal));
         elected(&mut successor).await;
@@ -190,10 +192,9 @@ async fn outlast<G>(
     run: fn(&mut G, ServerId),
 ) {
     let start = |name| {
-        lockc(
-            &servers.to_string(),
-            &["elect", name, "--lease=2s", "--timeout=1s"],
-        )
+        Lockc::at(&servers)
+            .args(["elect", name, "--lease=2s", "--timeout=1s"])
+            .start()
     };
     let mut leader = start("a");
     let token = elected(&mut leader).await;

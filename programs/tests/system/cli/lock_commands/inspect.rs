@@ -7,7 +7,8 @@ use futures::stream::iter;
 use lockservice::types::UnixTime;
 use serde_json::{Value, json};
 
-use super::fixture::{Fixture, queue};
+use super::waiters::queue;
+use crate::support::fixture::Fixture;
 use crate::support::program::TIMEOUT;
 
 #[tokio::test]
@@ -20,7 +21,7 @@ async fn locks_are_listed_by_name_with_their_holders_and_the_number_of_waiters()
     assert!(bob.lock("b/1").await.expect("an answer"));
     let waits = queue(&bob, "b/2", 0).await;
 
-    let ended = fixture.run("ls").await;
+    let ended = fixture.output("ls").await;
     assert_eq!((ended.code, ended.stderr.as_str()), (Some(0), ""));
     let rows = ended.words();
     let tokens = [&a, &b].map(|guard| guard.token().to_string());
@@ -33,7 +34,7 @@ async fn locks_are_listed_by_name_with_their_holders_and_the_number_of_waiters()
     assert_eq!(rows[3][1], rows[1][1]);
     assert_eq!(rows.len(), 4);
 
-    let told = fixture.run("ls b/ --json").await.json();
+    let told = fixture.output("ls b/ --json").await.json();
     assert_eq!(told["locks"].as_array().map(Vec::len), Some(2));
     assert_eq!(
         told["locks"][0],
@@ -59,7 +60,7 @@ async fn a_long_listing_has_every_lock() {
     let locked = iter(&names).map(|name| clerk.lock(name));
     let locked = locked.buffer_unordered(64);
     assert!(locked.all(async |it| it.expect("an answer")).await);
-    let told = fixture.run("ls --json").await.json();
+    let told = fixture.output("ls --json").await.json();
     let locks = told["locks"].as_array().expect("a list");
     let listed = locks
         .iter()
@@ -76,7 +77,7 @@ async fn a_lock_that_many_share_is_listed_with_all_of_them() {
         let guard = clerk.request("config").shared().acquire().await;
         guards.push(guard.expect("it can be shared"));
     }
-    let ended = fixture.run("ls").await;
+    let ended = fixture.output("ls").await;
     let rows = ended.words();
     for (row, guard) in rows[1..].iter().zip(&guards) {
         assert_eq!(row[2..4], ["shared", &guard.token().to_string()]);
@@ -87,12 +88,12 @@ async fn a_lock_that_many_share_is_listed_with_all_of_them() {
 #[tokio::test]
 async fn a_lock_is_shown_with_its_queue_in_order() {
     let fixture = Fixture::new().await;
-    let ended = fixture.run("show job").await;
+    let ended = fixture.output("show job").await;
     assert_eq!(
         (ended.code, ended.stdout.as_str()),
         (Some(1), "job is free\n")
     );
-    let told = fixture.run("show job --json").await;
+    let told = fixture.output("show job --json").await;
     assert_eq!(told.code, Some(1));
     assert_eq!(
         told.json(),
@@ -113,7 +114,7 @@ async fn a_lock_is_shown_with_its_queue_in_order() {
         let lock = clerk.show("job").await.expect("an answer");
         sessions.push(lock.entries.last().expect("its own").session.0);
     }
-    let told = fixture.run("show job --json").await;
+    let told = fixture.output("show job --json").await;
     assert_eq!(told.code, Some(0));
     let told = told.json();
     assert_eq!(
@@ -134,7 +135,7 @@ async fn a_lock_is_shown_with_its_queue_in_order() {
         .collect();
     assert_eq!(order, sessions.into_iter().map(Some).collect::<Vec<_>>());
 
-    let ended = fixture.run("show job").await;
+    let ended = fixture.output("show job").await;
     let rows = ended.words();
     assert!(
         ended.stdout.starts_with("job is held by "),
@@ -156,7 +157,7 @@ async fn why_follows_the_holders_and_finds_no_deadlock_where_there_is_none() {
     let _a = alice.acquire("a").await.expect("it is free");
     let _b = bob.acquire("b").await.expect("it is free");
     let _waits = queue(&alice, "b", 0).await;
-    let ended = fixture.run("why a").await;
+    let ended = fixture.output("why a").await;
     assert_eq!((ended.code, ended.stderr.as_str()), (Some(0), ""));
     assert!(
         ended.stdout.contains(" waits for b, place 1\n"),
@@ -169,7 +170,7 @@ async fn why_follows_the_holders_and_finds_no_deadlock_where_there_is_none() {
         ended.stdout
     );
 
-    let told = fixture.run("why a --json").await.json();
+    let told = fixture.output("why a --json").await.json();
     assert_eq!(
         (&told["deadlock"], &told["cycle"]),
         (&false.into(), &json!([]))
@@ -181,7 +182,7 @@ async fn why_follows_the_holders_and_finds_no_deadlock_where_there_is_none() {
         .map(|lock| &lock["name"])
         .collect();
     assert_eq!(names, ["a", "b"]);
-    let ended = fixture.run("why free").await;
+    let ended = fixture.output("why free").await;
     assert_eq!(
         (ended.code, ended.stdout.as_str()),
         (Some(0), "free is free\n\nNo deadlock.\n")
@@ -197,7 +198,7 @@ async fn why_names_a_deadlock_and_breaking_one_of_its_locks_ends_it() {
     let b = bob.acquire("b").await.expect("it is free");
     let alice_waits = queue(&alice, "b", 0).await;
     let _bob_waits = queue(&bob, "a", 0).await;
-    let ended = fixture.run("why a").await;
+    let ended = fixture.output("why a").await;
     assert_eq!(ended.code, Some(1));
     assert!(
         ended.stdout.contains("\nPOSSIBLE DEADLOCK: "),
@@ -205,7 +206,7 @@ async fn why_names_a_deadlock_and_breaking_one_of_its_locks_ends_it() {
         ended.stdout
     );
 
-    let told = fixture.run("why a --json").await;
+    let told = fixture.output("why a --json").await;
     assert_eq!(told.code, Some(1));
     let told = told.json();
     assert_eq!(told["deadlock"], true);
@@ -217,11 +218,11 @@ async fn why_names_a_deadlock_and_breaking_one_of_its_locks_ends_it() {
     assert_eq!(token, &Value::from(b.token().get()));
 
     let ended = fixture
-        .run(&format!("break b --token {token} --reason deadlock"))
+        .output(&format!("break b --token {token} --reason deadlock"))
         .await;
     assert_eq!(ended.code, Some(0));
     drop(alice_waits.await.expect("no panic"));
-    assert_eq!(fixture.run("why a").await.code, Some(0));
+    assert_eq!(fixture.output("why a").await.code, Some(0));
 }
 
 #[tokio::test]
@@ -229,10 +230,10 @@ async fn unlocking_an_owned_lock_fails_and_says_why() {
     let fixture = Fixture::new().await;
     let clerk = fixture.clerk().await;
     let guard = clerk.acquire("job").await.expect("it is free");
-    let ended = fixture.run("unlock job").await;
+    let ended = fixture.output("unlock job").await;
     assert_eq!((ended.code, ended.stdout.as_str()), (Some(1), ""));
     assert!(ended.stderr.contains("owned"), "{ended:?}");
-    assert_eq!(fixture.run("lock job").await.code, Some(1));
+    assert_eq!(fixture.output("lock job").await.code, Some(1));
     guard.release().await.expect("it was held all the time");
 }
 
@@ -242,9 +243,12 @@ async fn a_session_is_named_by_its_program_without_arguments_or_by_an_option() {
     let clerk = fixture.clerk().await;
     for (lock, option, expected) in [("a", "-s", ", `job`"), ("b", "--session-name=mine", "mine")] {
         let held = clerk.acquire(lock).await.expect("it is free");
-        let _run = fixture.start_with(&["run", option, lock, "--", "job", "--password=x"]);
+        let _run = fixture
+            .lockc()
+            .args(["run", option, lock, "--", "job", "--password=x"])
+            .start();
         held.contended().await;
-        let shown = fixture.run(&format!("show {lock} --json")).await.json();
+        let shown = fixture.output(&format!("show {lock} --json")).await.json();
         let name = shown["queue"][0]["session_name"].as_str();
         assert!(name.is_some_and(|name| name.ends_with(expected)), "{shown}");
     }

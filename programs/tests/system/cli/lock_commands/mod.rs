@@ -2,7 +2,6 @@
 //! codes and output.
 
 mod elect;
-mod fixture;
 mod inspect;
 mod observe;
 mod one_address;
@@ -12,9 +11,12 @@ mod slow;
 mod top;
 mod truncated;
 mod values;
+mod waiters;
 mod watch;
 
-use fixture::{Fixture, lockc, queue};
+use self::waiters::queue;
+use crate::support::fixture::Fixture;
+use crate::support::lockc::Lockc;
 use tempfile::tempdir;
 
 #[tokio::test]
@@ -27,7 +29,7 @@ async fn a_lock_is_broken_by_the_token_that_it_is_held_by_and_no_other() {
     let token = held.token().get();
     let other = token + 1;
     let line = format!("break job --token {other} --reason it-hangs");
-    let ended = fixture.run(&line).await;
+    let ended = fixture.output(&line).await;
     assert_eq!((ended.code, ended.stdout.as_str()), (Some(1), "false\n"));
     let holding = format!("token {other} does not hold job: job is held by ");
     assert!(ended.stderr.contains(&holding), "{}", ended.stderr);
@@ -40,7 +42,7 @@ async fn a_lock_is_broken_by_the_token_that_it_is_held_by_and_no_other() {
 
     let token = token.to_string();
     let args = ["break", "job", "--token", &token, "--reason", "it hangs"];
-    let ended = fixture.start_with(&args).ended().await;
+    let ended = fixture.lockc().args(args).output().await;
     assert_eq!((ended.code, ended.stdout.as_str()), (Some(0), "true\n"));
     assert_eq!(ended.stderr, "");
     let next = next.await.expect("no panic");
@@ -48,7 +50,7 @@ async fn a_lock_is_broken_by_the_token_that_it_is_held_by_and_no_other() {
     let logs = lockservice::ServerId::BOTH.map(|server| fixture.pair.log(server));
     assert!(logs.iter().any(|log| log.contains("it hangs")), "{logs:?}");
 
-    let ended = fixture.start_with(&args).ended().await;
+    let ended = fixture.lockc().args(args).output().await;
     assert_eq!((ended.code, ended.stdout.as_str()), (Some(1), "false\n"));
 }
 
@@ -65,7 +67,7 @@ async fn without_a_token_and_a_reason_nothing_is_broken() {
         &["break", "job", "--token", &token, "--reason", " "],
         &["break", "job", "--reason", "why"],
     ] {
-        let ended = fixture.start_with(args).ended().await;
+        let ended = fixture.lockc().args(args).output().await;
         assert_eq!((ended.code, ended.stdout.as_str()), (Some(2), ""));
         assert!(!ended.stderr.is_empty());
     }
@@ -86,7 +88,7 @@ async fn without_a_server_each_command_says_so_in_one_line() {
     ] {
         let mut args: Vec<_> = line.split(' ').collect();
         args.extend(["--timeout", "100ms"]);
-        let ended = lockc(&servers, &args).ended().await;
+        let ended = Lockc::at(&servers).args(args).output().await;
         assert_eq!((ended.code, ended.stdout.as_str()), (Some(69), ""));
         assert_eq!(ended.stderr.lines().count(), 1, "{}", ended.stderr);
         assert!(ended.stderr.contains("100ms"), "{}", ended.stderr);

@@ -3,8 +3,8 @@
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::fixture::lockc;
 use crate::support::group::Group;
+use crate::support::lockc::Lockc;
 use crate::support::program::Program;
 
 /// Checks the token and value of the next state. After lost contact, the last one is repeated.
@@ -27,7 +27,7 @@ async fn expect_state(observer: &mut Program, last: &mut String, expected: Value
 async fn each_state_is_a_line_from_before_the_servers_start_until_after_a_failover() {
     for mut group in [Group::pair(), Group::cluster()] {
         let args = ["observe", "a", "--json", "--timeout=1s"];
-        let mut observer = lockc(&group.servers().to_string(), &args);
+        let mut observer = Lockc::at(group.servers()).args(args).start();
         let notice = observer.complaint().await;
         assert!(notice.contains("still trying: no server"), "{notice}");
         group.start_all().await;

@@ -14,8 +14,9 @@ use serde_json::Value;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 
-use super::fixture::lockc;
+use crate::support::lockc::Lockc;
 use crate::support::program::TIMEOUT;
+use crate::support::whole::wait_until_whole;
 
 fn addresses(servers: &Servers) -> Vec<String> {
     servers
@@ -27,12 +28,8 @@ fn addresses(servers: &Servers) -> Vec<String> {
 
 /// Waits until `lockc status` says that the servers are whole, and returns them.
 async fn whole(servers: &str) -> Vec<Value> {
-    let mut status = Value::Null;
-    wait_until("the servers are whole", TIMEOUT, async || {
-        status = lockc(servers, &["status", "--json"]).ended().await.json();
-        status["whole"] == true
-    })
-    .await;
+    let ask = || Lockc::at(servers).words("status --json").output();
+    let status = wait_until_whole(TIMEOUT, async || ask().await.json()).await;
     status["servers"].as_array().expect("a list").clone()
 }
 
@@ -59,9 +56,11 @@ async fn status_and_top_show_all_servers_from_any_address() {
         for given in all.iter().chain(&more) {
             assert_eq!(whole(given).await.len(), all.len(), "{given}");
         }
-        let header = lockc(&all[1], &["top"]).line().await;
+        let header = Lockc::at(&all[1]).args(["top"]).start().line().await;
         assert_eq!(header.split_whitespace().count(), 1 + all.len(), "{header}");
-        let alone = lockc(&all[1], &["status", "--json", "--no-discovery"]);
+        let alone = Lockc::at(&all[1])
+            .args(["status", "--json", "--no-discovery"])
+            .start();
         let alone = alone.ended().await.json();
         assert_eq!(alone["servers"].as_array().map(Vec::len), Some(1));
     }
@@ -76,7 +75,7 @@ async fn a_load_balancer_is_enough_if_the_advertised_addresses_are_unreachable()
     let leader = cluster.leader().await;
     ids().for_each(|id| cluster.front(id).blackhole());
     assert_eq!(whole(&address).await.len(), 3);
-    let mut shell = lockc(&address, &["shell", "--timeout=50s"]);
+    let mut shell = Lockc::at(&address).args(["shell", "--timeout=50s"]).start();
     assert_eq!(shell.answer("lock x").await, "true");
     cluster.kill(leader);
     assert_eq!(shell.answer("unlock x").await, "true");
@@ -112,12 +111,15 @@ async fn a_holder_keeps_its_lock_while_every_member_is_killed_and_replaced() {
     let all = cluster.addresses.clone();
     for (index, address) in all.iter().enumerate() {
         cluster.spawn(index, cluster.lockd(index));
-        let listens = async || lockc(address, &["health", address]).ended().await.code == Some(1);
+        let listens = async || {
+            let health = Lockc::at(address).args(["health", address]);
+            health.output().await.code == Some(1)
+        };
         wait_until("it listens", TIMEOUT, listens).await;
     }
     let members = async |servers: &[String], args: &[&str]| {
         let args = [&["--timeout=50s", "members"], args].concat();
-        let ended = lockc(&servers.join(","), &args).ended().await;
+        let ended = Lockc::at(servers.join(",")).args(args).output().await;
         assert_eq!(ended.code, Some(0), "{ended:?}");
     };
     members(&all[..3], &["init"]).await;

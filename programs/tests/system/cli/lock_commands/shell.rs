@@ -3,7 +3,8 @@
 use lockservice::{ServerId, Token};
 use serde_json::{Value, json};
 
-use super::fixture::{Fixture, queue, wait_for_waiters};
+use super::waiters::{queue, wait_for_waiters};
+use crate::support::fixture::Fixture;
 use crate::support::program::Program;
 
 #[tokio::test]
@@ -205,7 +206,7 @@ async fn a_shell_lists_locks_and_tells_who_waits_for_whom_as_the_commands_do() {
         ("show my a", &["show", "my a", "--json"]),
         ("why my a", &["why", "my a", "--json"]),
     ] {
-        let expected = fixture.start_with(args).ended().await.json();
+        let expected = fixture.lockc().args(args).output().await.json();
         assert_eq!(told(&mut shell, line).await, expected, "{line}");
     }
     assert_eq!(told(&mut shell, "why my a").await["deadlock"], true);

@@ -7,7 +7,8 @@ use lockservice::testkit::{Cluster, Direction, Pair, PairOptions, Proxy};
 use lockservice::{Clerk, ServerId, Servers};
 use tokio::time::timeout;
 
-use super::fixture::{lockc, queue};
+use super::waiters::queue;
+use crate::support::lockc::Lockc;
 use crate::support::program::TIMEOUT;
 
 /// Each reply takes longer than a dial may before it is repeated, also the one after the grant.
@@ -24,7 +25,7 @@ async fn run_gives_the_servers_the_whole_timeout_however_short_its_wait_for_the_
              {name} -- echo ran"
         );
         let args: Vec<_> = line.split(' ').collect();
-        let mut run = lockc(&proxy.addr().to_string(), &args);
+        let mut run = Lockc::at(proxy.addr()).args(args).start();
         assert_eq!(run.line().await, "ran");
     };
     let engines = [pair.servers(), cluster.servers()].into_iter();
@@ -92,7 +93,7 @@ async fn no_command_waits_out_its_timeout_for_a_first_server_that_hangs() {
             .into_iter()
             .chain(line.split(' '))
             .collect();
-        let printed = lockc(&servers.to_string(), &args).line().await;
+        let printed = Lockc::at(servers).args(args).start().line().await;
         assert!(printed.contains(expected), "{line}: {printed}");
     };
     let engines = [pair.servers(), cluster.servers()].into_iter();
@@ -104,7 +105,10 @@ async fn without_a_timeout_run_tries_to_connect_for_about_as_long_as_it_would_wa
     let directory = tempfile::tempdir().expect("a directory");
     let nowhere = format!("unix:{}/a", directory.path().display());
     let limits = [("-n", "2s"), ("-w0.1", "2s"), ("-w2.2", "2s 200ms")];
-    let runs = limits.map(|(wait, limit)| (lockc(&nowhere, &["run", wait, "x", "true"]), limit));
+    let runs = limits.map(|(wait, limit)| {
+        let run = Lockc::at(&nowhere).args(["run", wait, "x", "true"]);
+        (run.start(), limit)
+    });
     for (run, limit) in runs {
         let ended = run.ended().await;
         assert_eq!(ended.code, Some(69));

@@ -4,8 +4,9 @@ use futures::future::try_join_all;
 use lockservice_test_support::terminal::Terminal;
 use tokio::process::Command;
 
-use super::fixture::queue;
+use super::waiters::queue;
 use crate::support::group::Group;
+use crate::support::lockc::LOCKC;
 
 #[tokio::test]
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
@@ -23,7 +24,7 @@ async fn a_small_terminal_shows_the_deadlock_a_full_pool_and_how_many_locks_are_
         let _waits = (queue(&one, "y", 0).await, queue(&other, "x", 0).await);
 
         let mut script = Command::new("script");
-        script.env("LOCKC", env!("CARGO_BIN_EXE_lockc"));
+        script.env("LOCKC", LOCKC);
         script.env("LOCK_SERVERS", group.servers().to_string());
         let top = r#"stty rows 24 cols 80; "$LOCKC" top --every 100ms"#;
         let mut terminal = Terminal::start(script, top);
@@ -52,7 +53,7 @@ async fn ls_and_top_mark_a_finished_job_whose_lock_is_retained() {
         assert!(listed.contains(" minutes left"), "{listed}");
 
         let mut script = Command::new("script");
-        script.env("LOCKC", env!("CARGO_BIN_EXE_lockc"));
+        script.env("LOCKC", LOCKC);
         script.env("LOCK_SERVERS", group.servers().to_string());
         let mut terminal = Terminal::start(script, r#"stty rows 24 cols 80; "$LOCKC" top"#);
         terminal.shows("RETAINED").await;

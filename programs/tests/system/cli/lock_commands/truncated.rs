@@ -3,7 +3,8 @@
 use futures::future::try_join_all;
 use lockservice::Clerk;
 
-use super::fixture::{Fixture, queue};
+use super::waiters::queue;
+use crate::support::fixture::Fixture;
 use crate::support::group::Group;
 
 #[tokio::test]
@@ -15,13 +16,15 @@ async fn why_does_not_rule_out_a_cycle_that_it_cannot_see() {
         let crowd = crowd.connect().await.expect("a server answers");
         let reads = (0..readers).map(|_| crowd.request("a").shared().acquire());
         let _reads = try_join_all(reads).await.expect("it is shared");
-        assert_eq!(fixture.run("show a --json").await.json()["truncated"], true);
+        let json = fixture.output("show a --json").await.json();
+        assert_eq!(json["truncated"], true);
         let writer = fixture.clerk().await;
         let _b = writer.acquire("b").await.expect("it is free");
         let _waits = (queue(&writer, "a", 0).await, queue(&crowd, "b", 0).await);
-        let why = fixture.run("why b").await.stdout;
+        let why = fixture.output("why b").await.stdout;
         assert!(why.contains("\nInconclusive: "), "{why}");
-        assert_eq!(fixture.run("why b --json").await.json()["truncated"], true);
+        let json = fixture.output("why b --json").await.json();
+        assert_eq!(json["truncated"], true);
     }
 }
 

@@ -1,7 +1,7 @@
 //! `--value` and `--weight`.
 
-use super::fixture::lockc;
 use crate::support::group::Group;
+use crate::support::lockc::{LOCKC, Lockc};
 
 const VALUE: &str = "db-1:7000\n\x1b[2J\u{202e}";
 const ESCAPED: &str = r"db-1:7000\n\u{1b}[2J\u{202e}";
@@ -10,7 +10,7 @@ const ESCAPED: &str = r"db-1:7000\n\u{1b}[2J\u{202e}";
 async fn every_view_shows_a_value_escaped_and_json_has_it_unchanged() {
     for mut group in [Group::pair(), Group::cluster()] {
         group.start_all().await;
-        let start = |args: &[&str]| lockc(&group.servers().to_string(), args);
+        let start = |args: &[&str]| Lockc::at(group.servers()).args(args).start();
         let mut leader = start(&["elect", "boss", "--value", VALUE]);
         leader.line().await;
         for command in [
@@ -51,9 +51,9 @@ async fn run_takes_its_weight_and_does_not_wait_for_permits_that_it_holds_itself
                 "--value=v",
                 "--",
             ];
-            args.push(env!("CARGO_BIN_EXE_lockc"));
+            args.push(LOCKC);
             args.extend(line.split(' '));
-            lockc(&group.servers().to_string(), &args).ended().await
+            Lockc::at(group.servers()).args(args).output().await
         };
         let shown = inside("show pool").await.stdout;
         assert!(
@@ -80,7 +80,7 @@ async fn an_invalid_value_or_weight_is_a_usage_error_without_a_server() {
         ("run a -n --permits 2 --weight 3 -- true", "must not exceed"),
     ] {
         let args: Vec<_> = line.split(' ').collect();
-        let ended = lockc(&group.servers().to_string(), &args).ended().await;
+        let ended = Lockc::at(group.servers()).args(args).output().await;
         assert_eq!(ended.code, Some(2), "{ended:?}");
         assert!(ended.stderr.contains(cause), "{ended:?}");
     }
@@ -93,7 +93,7 @@ async fn a_shell_takes_options_and_changes_a_value() {
         let clerk = group.clerk().await;
         let holder = async |name: &str| clerk.show(name).await.expect(name).entries.remove(0);
         let value = async |name| holder(name).await.value.expect(name).as_str().to_owned();
-        let mut shell = lockc(&group.servers().to_string(), &["shell"]);
+        let mut shell = Lockc::at(group.servers()).args(["shell"]).start();
         let token = shell.answer("\u{feff}elect y --value db-1 7000").await;
         assert!(token.parse::<u64>().is_ok(), "{token}");
         assert_eq!(value("y").await, "db-1 7000");

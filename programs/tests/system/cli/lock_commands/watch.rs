@@ -4,8 +4,10 @@ use lockservice::ServerId;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::fixture::{Fixture, lockc, queue};
+use super::waiters::queue;
+use crate::support::fixture::Fixture;
 use crate::support::group::Group;
+use crate::support::lockc::Lockc;
 use crate::support::program::Program;
 
 async fn event(watch: &mut Program) -> (String, String, Option<u64>) {
@@ -106,10 +108,9 @@ async fn brief_holds_and_new_values_are_pushed() {
         group.start_all().await;
         let clerk = group.clerk().await;
         assert!(clerk.lock("begun").await.expect("an answer"));
-        let mut watch = lockc(
-            &group.servers().to_string(),
-            &["watch", "--json", "--every=1h"],
-        );
+        let mut watch = Lockc::at(group.servers())
+            .args(["watch", "--json", "--every=1h"])
+            .start();
         assert_eq!(event(&mut watch).await, expected("locked", "begun", None));
         for _ in 0..20 {
             let guard = clerk.acquire("a").await.expect("it is free");

@@ -3,12 +3,12 @@
 use std::io::Read as _;
 use std::process::Stdio;
 
-use lockservice::clerk::{Clerk, is_whole};
-use lockservice::testkit::wait_until;
+use lockservice::clerk::Clerk;
 use lockservice_test_support::testbed::Testbed;
 use rustix::process::Signal;
 
 use super::fault::{Fault, Faulty, TIMEOUT, Which};
+use crate::support::whole::wait_until_whole;
 
 struct Pair {
     place: Testbed,
@@ -31,20 +31,12 @@ impl Pair {
         };
         let primary = start("primary");
         let backup = start("backup");
-        let pair = Self {
+        wait_until_whole(TIMEOUT, async || place.reports(TIMEOUT).await).await;
+        Self {
             place,
             primary,
             backup,
-        };
-        pair.wait_until_whole().await;
-        pair
-    }
-
-    async fn wait_until_whole(&self) {
-        wait_until("the pair is whole", TIMEOUT, async || {
-            is_whole(&self.place.reports(TIMEOUT).await)
-        })
-        .await;
+        }
     }
 
     async fn clerk(&self) -> Clerk {

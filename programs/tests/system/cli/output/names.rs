@@ -5,12 +5,11 @@ use std::process::Stdio;
 use lockservice::testkit::wait_until;
 use lockservice::{Clerk, ServerId};
 use serde_json::Value;
-use tokio::process::Command;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::fault::{Fault, TIMEOUT, Which};
-use super::lockc::Fixture;
+use crate::support::fixture::Fixture;
 
 /// An escape, a new line, marks that turn the direction of a text, a tab, a control sequence.
 const HOSTILE: &str = "a\x1b[31m\nb\u{202e}\u{2066}\tc\u{9b}";
@@ -19,11 +18,9 @@ const SHOWN: &str = r"a\u{1b}[31m\nb\u{202e}\u{2066}\tc\u{9b}";
 
 /// Runs `lockc`. Returns both outputs together, and stdout alone.
 async fn written(fixture: &Fixture, args: &[&str], input: &str) -> (String, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_lockc"));
-    command.env_clear().args(args);
-    command.env("LOCK_SERVERS", fixture.pair.servers().to_string());
+    let mut command = fixture.lockc().args(args).into_tokio();
     command.stdin(Stdio::piped()).stdout(Stdio::piped());
-    command.stderr(Stdio::piped()).kill_on_drop(true);
+    command.stderr(Stdio::piped());
     let mut child = command.spawn().expect("it starts");
     let mut stdin = child.stdin.take().expect("a pipe");
     let write = tokio::io::AsyncWriteExt::write_all(&mut stdin, input.as_bytes());
@@ -44,13 +41,10 @@ fn is_harmless(text: &str) -> bool {
 #[tokio::test]
 async fn no_text_output_shows_a_name_that_cannot_be_printed_as_it_is() {
     let fixture = Fixture::new().await;
-    let held = fixture.clerk.acquire(HOSTILE).await.expect("it is free");
+    let clerk = fixture.clerk().await;
+    let held = clerk.acquire(HOSTILE).await.expect("it is free");
     let shell_name = HOSTILE.replace('\n', "");
-    let held_too = fixture
-        .clerk
-        .acquire(&shell_name)
-        .await
-        .expect("it is free");
+    let held_too = clerk.acquire(&shell_name).await.expect("it is free");
     let token = held.token().to_string();
     let wrong = (held.token().get() + 1).to_string();
     let long = format!("{HOSTILE}{}", "x".repeat(1_025));
@@ -96,14 +90,15 @@ async fn no_text_output_shows_a_name_that_cannot_be_printed_as_it_is() {
 
 /// Returns the first line of a watch.
 async fn watched(fixture: &Fixture) -> String {
-    let mut watch = fixture.start("watch", Which::Stderr, Fault::Closed);
+    let mut watch = fixture.start_faulty("watch", Which::Stderr, Fault::Closed);
     watch.first_line().await
 }
 
 #[tokio::test]
 async fn a_watch_shows_no_name_as_it_is_either() {
     let fixture = Fixture::new().await;
-    let _held = fixture.clerk.acquire(HOSTILE).await.expect("it is free");
+    let clerk = fixture.clerk().await;
+    let _held = clerk.acquire(HOSTILE).await.expect("it is free");
     let line = watched(&fixture).await;
     assert!(
         line.starts_with(&format!("{SHOWN}: granted to ")),
@@ -119,10 +114,10 @@ async fn stranger(fixture: &Fixture) -> Clerk {
 }
 
 /// Queues a clerk for a lock, and waits until it is in the queue.
-async fn queue(fixture: &Fixture, clerk: Clerk, name: &'static str) -> JoinHandle<()> {
+async fn queue(observer: &Clerk, clerk: Clerk, name: &'static str) -> JoinHandle<()> {
     let waits = tokio::spawn(async move { drop(clerk.acquire(name).await) });
     wait_until("it waits", TIMEOUT, async || {
-        let lock = fixture.clerk.show(name).await;
+        let lock = observer.show(name).await;
         lock.expect("an answer").waiters == 1
     })
     .await;
@@ -132,6 +127,7 @@ async fn queue(fixture: &Fixture, clerk: Clerk, name: &'static str) -> JoinHandl
 #[tokio::test]
 async fn the_name_of_a_session_is_shown_no_other_way() {
     let fixture = Fixture::new().await;
+    let clerk = fixture.clerk().await;
     let one = stranger(&fixture).await;
     let other = stranger(&fixture).await;
     let held = one.acquire("a").await.expect("it is free");
@@ -141,8 +137,8 @@ async fn the_name_of_a_session_is_shown_no_other_way() {
         "{line:?}"
     );
     let _held_too = other.acquire("b").await.expect("it is free");
-    let _one_waits = queue(&fixture, one, "b").await;
-    let _other_waits = queue(&fixture, other, "a").await;
+    let _one_waits = queue(&clerk, one, "b").await;
+    let _other_waits = queue(&clerk, other, "a").await;
 
     let names = |json: &str| json.matches(&Value::from(HOSTILE).to_string()).count();
     for (args, places) in [(&["ls"][..], 2), (&["show", "a"], 2), (&["why", "a"], 4)] {

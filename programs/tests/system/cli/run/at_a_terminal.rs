@@ -8,10 +8,10 @@ use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use super::fixture::{FROM_A_TERMINAL, Fixture, is_stopped};
+use super::fixture::{FROM_A_TERMINAL, is_stopped};
+use crate::support::fixture::Fixture;
+use crate::support::lockc::LOCKC;
 use crate::support::program::TIMEOUT;
-
-const LOCKC: &str = env!("CARGO_BIN_EXE_lockc");
 
 const CTRL_C: &str = "\u{3}";
 const CTRL_Z: &str = "\u{1a}";

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
-use super::fixture::Fixture;
+use crate::support::fixture::Fixture;
 
 const ENDED: &str =
     "lockc: the command was ended: the lock was held for longer than --at-most 3s\n";

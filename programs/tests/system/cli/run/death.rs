@@ -6,8 +6,9 @@ use futures::{StreamExt as _, stream};
 use lockservice::testkit::wait_until;
 use rustix::process::{Signal, kill_process};
 
-use super::fixture::{Fixture, Witness, children_of};
+use super::fixture::{Witness, children_of};
 use crate::support::edition::rounds;
+use crate::support::fixture::Fixture;
 use crate::support::program::{Program, TIMEOUT};
 
 /// A command and its child, which both ignore SIGTERM.

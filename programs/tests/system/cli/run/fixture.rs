@@ -1,35 +1,17 @@
-//! A pair, `lockc run`, and a witness that shows whether a command still runs.
+//! `lockc run` on the fixture's pair, and a witness that shows whether a command still runs.
 
 use std::fs::{self, File};
 use std::path::PathBuf;
 
 use lockservice::ServerId;
-use lockservice::testkit::{Pair, PairOptions, wait_until};
+use lockservice::testkit::wait_until;
 use rustix::process::Pid;
-use tempfile::TempDir;
-use tokio::process::Command;
 
+use crate::support::fixture::Fixture;
+use crate::support::lockc::Lockc;
 use crate::support::program::{Program, TIMEOUT};
 
-/// A pair of processes, and a directory.
-pub(crate) struct Fixture {
-    pub(crate) pair: Pair,
-    directory: TempDir,
-}
-
 impl Fixture {
-    pub(crate) async fn new() -> Self {
-        let options = PairOptions::processes(env!("CARGO_BIN_EXE_lockd")).unix();
-        Self {
-            pair: Pair::start(options).await,
-            directory: tempfile::tempdir().expect("a directory"),
-        }
-    }
-
-    pub(crate) fn path(&self, name: &str) -> PathBuf {
-        self.directory.path().join(name)
-    }
-
     /// Starts `lockc run` with `words`, separated by blanks, and `script` as the command of a
     /// shell.
     pub(crate) fn run(&self, words: &str, script: &str) -> Program {
@@ -43,11 +25,9 @@ impl Fixture {
 
     /// The same, started by a program that executes it.
     pub(crate) fn run_by(&self, starter: &[&str], words: &str, script: &str) -> Program {
-        let mut command = lockc_by(starter);
-        command.env("LOCK_SERVERS", self.pair.servers().to_string());
-        command.arg("run").args(words.split_whitespace());
-        command.args(["--", "sh", "-c", script]);
-        Program::start(command)
+        let lockc = Lockc::under(starter).servers(self.pair.servers());
+        let run = lockc.args(["run"]).words(words);
+        run.args(["--", "sh", "-c", script]).start()
     }
 
     /// Runs it without input, and returns its exit code.
@@ -55,18 +35,10 @@ impl Fixture {
         self.run(words, script).exited().await.code()
     }
 
-    /// Returns the command `lockc` with these arguments.
-    pub(crate) fn lockc(&self, words: &str) -> Command {
-        let mut command = lockc();
-        command.env("LOCK_SERVERS", self.pair.servers().to_string());
-        command.args(words.split_whitespace());
-        command
-    }
-
     pub(crate) async fn break_lock(&self, name: &str, token: &str) {
         let words = format!("break {name} --reason test --token {token}");
-        let broken = self.lockc(&words).output().await.expect("lockc runs");
-        assert!(broken.status.success(), "{broken:?}");
+        let broken = self.output(&words).await;
+        assert_eq!(broken.code, Some(0), "{broken:?}");
     }
 
     pub(crate) fn kill_servers(&mut self) {
@@ -83,19 +55,6 @@ impl Fixture {
 /// Gives a program the signals of a terminal. The test runner may ignore hang-ups and interrupts,
 /// which a child would inherit.
 pub(crate) const FROM_A_TERMINAL: [&str; 2] = ["env", "--default-signal=HUP,INT,QUIT"];
-
-/// Returns the command `lockc`, with an empty environment.
-pub(crate) fn lockc() -> Command {
-    lockc_by(&FROM_A_TERMINAL)
-}
-
-/// The same, started by a program that executes it.
-fn lockc_by(starter: &[&str]) -> Command {
-    let mut words = starter.iter().chain(&[env!("CARGO_BIN_EXE_lockc")]);
-    let mut command = Command::new(words.next().expect("a program"));
-    command.args(words).env_clear();
-    command
-}
 
 impl Program {
     /// Reads a line, and checks that it is `expected`.

@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 use lockservice::ServerId;
 use rustix::process::{Signal, kill_process};
 
-use super::fixture::{Fixture, Witness};
+use super::fixture::Witness;
 use crate::support::edition::rounds;
+use crate::support::fixture::Fixture;
 use crate::support::program::Program;
 
 const LEASE: Duration = Duration::from_secs(6);

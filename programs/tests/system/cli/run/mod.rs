@@ -21,7 +21,9 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use tokio::process::Command;
 
-use self::fixture::{Fixture, has_exited, lockc};
+use self::fixture::has_exited;
+use crate::support::fixture::Fixture;
+use crate::support::lockc::Lockc;
 use crate::support::program::{Program, TIMEOUT};
 
 #[tokio::test]
@@ -74,7 +76,7 @@ async fn a_command_that_cannot_be_run_ends_with_126_or_127() {
         ("/etc/passwd", 126),
         ("/", 126),
     ] {
-        let mut run = Program::start(fixture.lockc(&format!("run x {command} -x")));
+        let mut run = fixture.start(&format!("run x {command} -x"));
         let (out, err) = run.rest().await;
         assert_eq!(run.exited().await.code(), Some(code), "{command}");
         assert_eq!((out.as_str(), err.lines().count()), ("", 1), "{err}");
@@ -129,7 +131,7 @@ async fn what_follows_the_name_and_its_options_belongs_to_the_command() {
         "x -n echo -n -- -s",
         "-s x -- echo -n -- -s",
     ] {
-        let mut run = Program::start(fixture.lockc(&format!("run {words}")));
+        let mut run = fixture.start(&format!("run {words}"));
         assert_eq!(run.rest().await.0, "-- -s", "{words}");
     }
 }
@@ -326,7 +328,7 @@ async fn a_signal_ends_the_wait_for_the_record_of_a_job_only_after_the_timeout()
 async fn without_a_server_it_ends_with_69() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().display();
-    let mut command = lockc();
+    let mut command = Lockc::new().into_tokio();
     command.args([
         "--servers",
         &format!("unix:{path}/a,unix:{path}/b"),
@@ -346,7 +348,7 @@ async fn without_a_server_it_waits_no_longer_than_it_is_told() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().display();
     let runs = ["-n", "-w 0", "-w 0.1", "-w 1h"].map(|words| {
-        let mut command = lockc();
+        let mut command = Lockc::new().into_tokio();
         command.env("LOCK_SERVERS", format!("unix:{path}/a,unix:{path}/b"));
         command.env("LOCK_TIMEOUT", "200ms");
         command
@@ -404,7 +406,7 @@ async fn the_command_ignores_and_blocks_what_lockc_was_started_to() {
 
 #[tokio::test]
 async fn a_time_to_wait_is_not_negative() {
-    let mut command = lockc();
+    let mut command = Lockc::new().into_tokio();
     command.args(["run", "-w", "-1", "x", "true"]);
     let mut run = Program::start(command);
     let (_, err) = run.rest().await;
@@ -420,7 +422,7 @@ async fn a_wrong_command_line_ends_with_2() {
         "run --lease 1s --grace 600ms x true",
         "run --lease 5ms x true",
     ] {
-        let mut command = lockc();
+        let mut command = Lockc::new().into_tokio();
         command.args(words.split(' '));
         let mut run = Program::start(command);
         let (out, err) = run.rest().await;

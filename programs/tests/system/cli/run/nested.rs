@@ -5,10 +5,9 @@ use std::time::{Duration, Instant};
 use lockservice::testkit::wait_until;
 use rustix::process::Signal;
 
-use super::fixture::Fixture;
-use crate::support::program::{Program, TIMEOUT, next_line};
-
-const LOCKC: &str = env!("CARGO_BIN_EXE_lockc");
+use crate::support::fixture::Fixture;
+use crate::support::lockc::LOCKC;
+use crate::support::program::{TIMEOUT, next_line};
 
 #[tokio::test]
 async fn a_run_that_would_wait_for_itself_says_so_at_once() {
@@ -21,7 +20,7 @@ async fn a_run_that_would_wait_for_itself_says_so_at_once() {
         ("me", format!("{LOCKC} elect me")),
         ("me", format!("{LOCKC} run other -- {LOCKC} run me -- true")),
     ] {
-        let mut run = Program::start(fixture.lockc(&format!("run {words} -- {inner}")));
+        let mut run = fixture.start(&format!("run {words} -- {inner}"));
         let (_, err) = run.rest().await;
         assert_eq!(run.exited().await.code(), Some(2), "{inner}: {err}");
         assert!(err.contains("it would wait for itself"), "{inner}: {err}");
@@ -42,7 +41,7 @@ async fn a_run_inside_another_one_gets_what_it_does_not_wait_for() {
             0,
         ),
     ] {
-        let mut run = Program::start(fixture.lockc(&format!("run {words} -- {inner}")));
+        let mut run = fixture.start(&format!("run {words} -- {inner}"));
         let (_, err) = run.rest().await;
         assert_eq!(run.exited().await.code(), Some(code), "{inner}: {err}");
     }
@@ -76,7 +75,10 @@ async fn why_sees_two_runs_that_wait_for_each_other_inside_of_runs() {
     for run in &mut runs {
         run.says("ready").await;
     }
-    let why = async || fixture.lockc("why a").output().await.expect("lockc runs");
+    let why = async || {
+        let mut why = fixture.lockc().words("why a").into_tokio();
+        why.output().await.expect("lockc runs")
+    };
     assert_eq!(why().await.status.code(), Some(0), "{:?}", why().await);
     for run in &mut runs {
         run.tell("go").await;

@@ -3,16 +3,14 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
 
 use lockservice::testkit::wait_until;
 use rustix::process::{Signal, kill_process};
 use tokio::process::Command;
 
-use super::fixture::Fixture;
+use crate::support::fixture::Fixture;
+use crate::support::lockc::{LOCKC, programs};
 use crate::support::program::{Program, TIMEOUT};
-
-const LOCKC: &str = env!("CARGO_BIN_EXE_lockc");
 
 /// Prints its lock's token. After SIGTERM it drains in a child, which prints its id and stops. A
 /// second SIGTERM kills either process. `lockc` sends SIGCONT after any SIGTERM of its own, so the
@@ -225,13 +223,12 @@ async fn the_recipe_keeps_the_lock_until_the_worker_has_drained() {
         script(&fixture, name, text);
         fs::set_permissions(fixture.path(name), fs::Permissions::from_mode(0o755)).expect("ours");
     }
-    let programs = Path::new(LOCKC).parent().expect("a directory");
     let mut command = Command::new("sh");
     command
         .args(["-c", &format!("exec {}", recipe.expect("a command"))])
         .current_dir(fixture.path(""))
         .env_clear()
-        .env("PATH", format!("{}:/usr/bin:/bin", programs.display()))
+        .env("PATH", format!("{}:/usr/bin:/bin", programs().display()))
         .env("LOCK_SERVERS", fixture.pair.servers().to_string());
     let mut run = Program::start(command);
     run.says("ready").await;

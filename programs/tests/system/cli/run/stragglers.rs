@@ -1,6 +1,6 @@
 //! The processes that are still in the group when the command exits by itself.
 
-use super::fixture::Fixture;
+use crate::support::fixture::Fixture;
 
 const TERMINATED: &str = "lockc: terminated processes that outlived the command: ";
 

@@ -1,7 +1,7 @@
 //! `--verbose`, which lets the log of a script show a wait.
 
-use super::fixture::Fixture;
-use crate::support::program::{Program, next_line};
+use crate::support::fixture::Fixture;
+use crate::support::program::next_line;
 
 #[tokio::test]
 async fn a_wait_has_a_line_with_the_holder_and_one_at_the_grant_only_if_asked_for() {
@@ -15,7 +15,7 @@ async fn a_wait_has_a_line_with_the_holder_and_one_at_the_grant_only_if_asked_fo
         let mut holder = fixture.run("x", "echo ready; read go");
         holder.says("ready").await;
         let mut quiet = fixture.run("x", "true");
-        let mut verbose = Program::start(fixture.lockc(command));
+        let mut verbose = fixture.start(command);
         let line = next_line(&mut verbose.stderr).await;
         assert!(line.starts_with("lockc: waiting for x, held by "), "{line}");
         holder.tell("go").await;

@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::fs::{self, File};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use fastrand::Rng;
 use futures::future::join_all;
@@ -18,6 +18,7 @@ use tokio::task::yield_now;
 use super::{A, B, check};
 use crate::support::edition::rounds;
 use crate::support::load::{TIMEOUT, processes};
+use crate::support::lockc::Lockc;
 
 fn any_verb(random: &mut Rng) -> Verb {
     if random.bool() {
@@ -209,7 +210,8 @@ async fn kill_client(
     let order = format!("lock {own}\nlock {own}\nunlock {own}\n");
     fs::write(&orders, order.repeat(10_000)).expect("a file");
     let heard = directory.join(format!("{number}.out"));
-    let mut client = Command::new(env!("CARGO_BIN_EXE_lockc"))
+    let mut client = Lockc::new()
+        .into_std()
         .args(["--servers", &pair.servers().to_string(), "shell"])
         .stdin(File::open(orders).expect("it was written"))
         .stdout(File::create(&heard).expect("a file"))

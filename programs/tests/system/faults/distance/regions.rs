@@ -14,9 +14,11 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::process::Command;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
+
+use crate::support::lockc::Lockc;
+use crate::support::whole::wait_until_whole;
 
 pub(super) struct Regions {
     pub(super) members: Vec<Member>,
@@ -89,16 +91,19 @@ impl Regions {
     async fn lockc(&self, args: &[&str]) -> Output {
         let address = |member: &Member| member.port.addr().to_string();
         let servers: Vec<_> = self.members.iter().map(address).collect();
-        let mut lockc = Command::new(env!("CARGO_BIN_EXE_lockc"));
-        lockc.env_clear().env("LOCK_SERVERS", servers.join(","));
-        lockc.args(self.tls()).args(args).kill_on_drop(true);
-        lockc.output().await.expect("lockc runs")
+        let lockc = Lockc::at(servers.join(",")).args(self.tls()).args(args);
+        lockc.into_tokio().output().await.expect("lockc runs")
     }
 
     pub(super) async fn succeed(&self, args: &[&str]) -> String {
         let output = self.lockc(&[&["--timeout=1m"], args].concat()).await;
         assert!(output.status.success(), "{args:?}: {output:?}");
         String::from_utf8(output.stdout).expect("text")
+    }
+
+    async fn status(&self) -> Value {
+        let output = self.lockc(&["status", "--json"]).await;
+        serde_json::from_slice(&output.stdout).expect("JSON")
     }
 
     pub(super) async fn wait_for_status(
@@ -108,8 +113,7 @@ impl Regions {
     ) -> Value {
         let begun = Instant::now();
         loop {
-            let output = self.lockc(&["status", "--json"]).await;
-            let status = serde_json::from_slice(&output.stdout).expect("JSON");
+            let status = self.status().await;
             if holds(&status) {
                 return status;
             }
@@ -120,9 +124,7 @@ impl Regions {
 
     /// Returns the leader.
     pub(super) async fn wait_until_whole(&self) -> usize {
-        let status = self
-            .wait_for_status("it is whole", |it| it["whole"] == true)
-            .await;
+        let status = wait_until_whole(TIMEOUT, async || self.status().await).await;
         let leader = (0..3).find(|member| status["servers"][member]["role"] == "leader");
         leader.expect("one leads")
     }

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io::ErrorKind;
 
+use lockservice_test_support::skip::skip;
 use serde_json::json;
 use tokio::process::Command;
 
@@ -19,6 +20,8 @@ const UNPACKED: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/../target/prometheus/usr/bin/promtool"
 );
+
+const PROMTOOLS: [&str; 2] = [UNPACKED, "promtool"];
 
 /// The name and the expression of each rule that [`Scrape::alerts`] evaluates.
 const RULES: [(&str, &str); 5] = [
@@ -143,7 +146,7 @@ impl Scrape {
         }]});
         let file = site.path("alerts_test.yml");
         fs::write(&file, test.to_string()).expect("it is written");
-        for promtool in [UNPACKED, "promtool"] {
+        for promtool in PROMTOOLS {
             let mut promtool = Command::new(promtool);
             match promtool.args(["test", "rules"]).arg(&file).output().await {
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
@@ -153,6 +156,16 @@ impl Scrape {
                 }
             }
         }
+    }
+}
+
+/// The matrix also runs without `promtool`, so this test reports its absence, once for all cells.
+#[test]
+#[ignore = "needs promtool: `.ci/run exhaustive` runs it"]
+fn promtool_is_there_to_confirm_the_alerts() {
+    let version = |it| std::process::Command::new(it).arg("--version").output();
+    if PROMTOOLS.into_iter().all(|it| version(it).is_err()) {
+        skip("the alerts of the matrix are not confirmed: there is no promtool");
     }
 }
 

@@ -7,12 +7,14 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use lockservice::Clerk;
 use lockservice::testkit::{Direction, Proxy};
+use lockservice_test_support::launch::TIMEOUT;
 use rustix::io::Errno;
 
 use super::WHOLE;
 use super::site::Who::{self, Follower, Leader, Third};
 use super::site::{Setup, Site};
 use super::views::Told;
+use crate::support::whole::wait_until_whole;
 
 /// The fault of a disk whose syncs hang.
 const STALL: usize = 1;
@@ -133,7 +135,7 @@ async fn restore_older_copy(site: &mut Site) {
     site.copy_data(Follower, "data", "older").await;
     site.succeed("lock a").await;
     site.restart(Follower).await;
-    site.wait_until_whole().await;
+    wait_until_whole(TIMEOUT, async || site.status().await).await;
     site.kill(Follower);
     site.copy_data(Follower, "older", "data").await;
     site.restart(Follower).await;
@@ -353,7 +355,7 @@ async fn a_cluster_is_not_whole_before_a_restarted_follower_has_caught_up() {
     };
     let committed = member(&site.status().await, &site, Leader, "committed");
     site.restart(Follower).await;
-    site.wait_until_whole().await;
+    wait_until_whole(TIMEOUT, async || site.status().await).await;
     let status = site.status().await;
     assert!(committed.is_some());
     assert!(

@@ -19,6 +19,7 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 use crate::support::group::{TIMEOUT, exchange};
+use crate::support::whole::wait_until_whole;
 
 /// The socket of each server, and then those to which they move.
 const SOCKETS: [&str; 6] = ["a", "b", "c", "x", "y", "z"];
@@ -83,7 +84,7 @@ impl Site {
         if !is_pair {
             site.succeed("members init").await;
         }
-        let status = site.wait_until_whole().await;
+        let status = wait_until_whole(TIMEOUT, async || site.status().await).await;
         for (number, server) in site.servers.iter_mut().enumerate() {
             let told = &status["servers"][number];
             let id = told["member"]["id"].as_str();
@@ -341,16 +342,6 @@ impl Site {
     pub(super) async fn status(&self) -> Value {
         let output = self.lockc("--timeout=2s status --json").await;
         serde_json::from_slice(&output.stdout).expect("JSON")
-    }
-
-    pub(super) async fn wait_until_whole(&self) -> Value {
-        let mut status = Value::Null;
-        let is_whole = async || {
-            status = self.status().await;
-            status["whole"] == true
-        };
-        wait_until("the servers are whole", TIMEOUT, is_whole).await;
-        status
     }
 
     /// Asks the admin listener of a server. None if the server is down or hangs.

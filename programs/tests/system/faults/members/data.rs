@@ -7,9 +7,10 @@ use std::process::Command;
 
 use futures::future::join_all;
 use lockservice::testkit::wait_until;
+use lockservice_test_support::skip::skip;
 
 use super::cluster::{Cluster, TIMEOUT};
-use crate::support::{missing_namespaces, say_skipped};
+use crate::support::missing_namespaces;
 
 /// What can happen to the data of a server that does not run, and what the server says then.
 type Harm = (fn(&Path), &'static str);
@@ -188,7 +189,7 @@ const FIRST_FILES: u32 = (4 << 10) + 4 + 4;
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_server_whose_disk_is_full_ends_and_says_so_while_the_others_go_on() {
     if let Some(why) = missing_namespaces(&["--mount"]) {
-        return say_skipped(format!("a server whose disk is full: {why}"));
+        return skip(&format!("a server whose disk is full: {why}"));
     }
     let mut cluster = Cluster::new();
     cluster.give_small_disk(2, FIRST_FILES - 4).await;

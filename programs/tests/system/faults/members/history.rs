@@ -1,7 +1,6 @@
 //! `lockc history` explains each end of a grant, also after a busy lock and a failover.
 
 use std::fs;
-use std::process::Command;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -10,12 +9,12 @@ use lockservice::{Clerk, ServerId, Servers};
 use serde_json::{Value, json};
 
 use super::cluster::{Cluster, TIMEOUT};
+use crate::support::lockc::Lockc;
 
 const REASON: &str = "it hangs\n\u{1b}[31m";
 
 fn lockc(servers: &Servers, args: &[&str]) -> String {
-    let mut lockc = Command::new(env!("CARGO_BIN_EXE_lockc"));
-    lockc.env_clear().env("LOCK_SERVERS", servers.to_string());
+    let mut lockc = Lockc::at(servers).into_std();
     let output = lockc.args(args).output().expect("lockc runs");
     assert!(output.status.success(), "{args:?}: {output:?}");
     String::from_utf8(output.stdout).expect("text")

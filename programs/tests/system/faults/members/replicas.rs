@@ -3,9 +3,10 @@
 
 use std::fs;
 
-use assert_cmd::Command;
 use lockservice::testkit::{Process, Reserved, wait_until};
 use lockservice_test_support::launch::{Launch, TIMEOUT};
+
+use crate::support::lockc::Lockc;
 
 const HOSTS: [&str; 3] = ["127.0.48.1", "127.0.48.2", "127.0.48.3"];
 
@@ -83,9 +84,8 @@ async fn replicas_that_share_a_name_form_no_cluster() {
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn replicas_that_share_a_name_and_its_certificate_form_no_cluster() {
     let service = Service::new();
-    Command::new(env!("CARGO_BIN_EXE_lockc"))
-        .env_clear()
-        .env("LOCK_SERVERS", format!("locks:{}", service.port))
+    Lockc::at(format!("locks:{}", service.port))
+        .into_assert()
         .current_dir(service.place.path())
         .args(["cert", "init", "tls"])
         .assert()

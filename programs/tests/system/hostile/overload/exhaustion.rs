@@ -13,12 +13,12 @@ use lockservice::rpc::{Purpose, dial};
 use lockservice::service::{Cursor, LockServiceRequest, Resource};
 use lockservice::transport::{Addr, Network as _, Stream, SystemNetwork};
 use lockservice::types::ServerId;
+use lockservice_test_support::skip::skip;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{interval, timeout};
 
 use super::target::{Honest, TIMEOUT, Target, UNHURRIED};
 use crate::support::edition::rounds;
-use crate::support::say_skipped;
 
 const A: ServerId = ServerId::A;
 
@@ -317,7 +317,7 @@ impl Drop for Slow {
 async fn servers_with_a_twentieth_of_a_processor_go_on() {
     let overload = Overload::start(&[], None).await;
     let Some(slow) = Slow::of(&overload.target.ids()) else {
-        return say_skipped("it needs root, and cgroup v1");
+        return skip("it needs root, and cgroup v1");
     };
     for _ in 0..20 {
         overload.honest.advance().await;

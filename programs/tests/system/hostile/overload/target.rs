@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use lockservice::clerk::{CallError, Clerk, Unavailable, is_whole};
+use lockservice::clerk::{CallError, Clerk, Unavailable};
 use lockservice::service::{Resource, RoleName, ServerStatus};
 use lockservice::testkit::wait_until;
 use lockservice::transport::{Addr, Servers};
@@ -16,6 +16,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::support::memory;
+use crate::support::whole::wait_until_whole;
 
 /// Longer than any step takes, even on a busy machine.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
@@ -68,10 +69,7 @@ impl Target {
     }
 
     pub(crate) async fn wait_whole(&self) {
-        wait_until("a whole pair", TIMEOUT, async || {
-            is_whole(&self.reports(STATUS_TIMEOUT).await)
-        })
-        .await;
+        wait_until_whole(TIMEOUT, async || self.reports(STATUS_TIMEOUT).await).await;
     }
 
     /// Returns the server that is primary.

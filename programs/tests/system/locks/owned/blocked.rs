@@ -7,21 +7,16 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use lockservice::clerk::{Clerk, GuardState, LossReason};
-use lockservice::testkit::{Pair, PairOptions, Uplink, wait_until};
-use lockservice::transport::Servers;
+use lockservice::testkit::{Pair, PairOptions, Uplink};
 use lockservice::types::Token;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::sleep;
 
-use super::fixture::{LONG, clerk};
-use crate::support::vanish::{OneRuntime, acquire_and_vanish};
+use super::{LONG, clerk};
+use crate::support::vanish::{OneRuntime, pass, runtime};
 
 /// The standby thread takes over with 40 % of it left, so a busy machine may delay that by 2 s.
 const LEASE: Duration = Duration::from_secs(5);
-
-pub(crate) fn runtime(mut builder: Builder) -> Runtime {
-    builder.enable_all().build().expect("a runtime")
-}
 
 /// It polls its guard in a loop, and never yields to another task.
 #[test]
@@ -117,16 +112,6 @@ impl Fixture {
         let _elsewhere = self.elsewhere.enter();
         drop(self.pair);
     }
-}
-
-/// Waits until a lock with this lease is free, which nobody renews.
-pub(crate) async fn pass(lease: Duration, servers: Servers, observer: &Clerk) {
-    acquire_and_vanish(Clerk::builder(servers).lease(lease), "timer").await;
-    wait_until("a lease to pass", LONG, async || {
-        let timer = observer.show("timer").await.expect("an answer");
-        !timer.is_held()
-    })
-    .await;
 }
 
 /// Checks that a lock survives while its runtime is blocked. `block` blocks all threads while it

@@ -1,24 +1,22 @@
-//! Owned locks: leases, queues and tokens, also when servers and clients fail. Most tests run on a
-//! pair, and then on a cluster of three.
-//!
-//! A test runs in memory on a paused clock, unless its subject is a process, a thread or a socket.
+//! The tests of owned locks that need a process. The others are in `tests/library/owned/`.
 
-mod any;
-mod at_most;
 mod blocked;
-mod cut;
-mod expiry;
-mod fixture;
-mod inspect;
-mod linger;
-mod long_texts;
-mod observe;
 mod once;
-mod order;
-mod permits;
-mod queue;
 mod recording;
-mod retained;
 mod session;
-mod tickets;
-mod values;
+
+use std::time::Duration;
+
+use lockservice::{Clerk, Servers};
+
+/// Long enough that no lease ends by chance.
+const LONG: Duration = Duration::from_mins(1);
+
+/// Connects a clerk with this lease.
+async fn clerk(servers: &Servers, lease: Duration) -> Clerk {
+    Clerk::builder(servers.clone())
+        .lease(lease)
+        .connect()
+        .await
+        .expect("a server answers")
+}

@@ -8,9 +8,14 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::fixture::{Engine, LONG, clerk, has_waiters};
-use crate::support::edition::{is_long, rounds};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Returns whether `LONG_TESTS=1` is set.
+#[expect(clippy::disallowed_methods, reason = "libtest owns the command line")]
+fn is_long() -> bool {
+    std::env::var_os("LONG_TESTS").is_some_and(|value| value == "1")
+}
 
 #[tokio::test(start_paused = true)]
 async fn a_lock_goes_to_its_next_waiter_and_its_tokens_rise() {
@@ -107,7 +112,8 @@ async fn clerks_that_acquire_the_same_locks_in_other_orders_never_deadlock() {
         for names in [["a", "b", "c"], ["c", "b", "a"], ["b", "c", "a"]] {
             let clerk = replicas.clerk(LONG).await;
             workers.spawn(async move {
-                for _ in 0..rounds(5, 15) {
+                let rounds = if is_long() { 15 } else { 5 };
+                for _ in 0..rounds {
                     let request = clerk.request_all(names).timeout(TIMEOUT);
                     let guards = request.acquire().await.expect("their turn comes");
                     for guard in guards {

@@ -15,8 +15,8 @@ use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use super::blocked::{pass, runtime};
 use super::fixture::{LONG, clerk};
+use super::vanish::{pass, runtime};
 
 /// A list by which a clerk reaches one of the servers alone. The other address is nobody's.
 fn servers_of(pair: &Pair, server: ServerId) -> (Servers, Reserved) {

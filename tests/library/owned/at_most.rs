@@ -12,8 +12,8 @@ use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
-use super::blocked::runtime;
 use super::fixture::{Engine, LONG, clerk, has_waiters};
+use super::vanish::runtime;
 
 const LIMIT: Duration = Duration::from_secs(2);
 

@@ -8,7 +8,7 @@ use lockservice::testkit::{Cluster, ClusterOptions, PairOptions, Uplink, wait_wi
 use lockservice::transport::{Network, Servers};
 use lockservice::types::ServerId;
 
-pub(crate) use crate::suite::engines::Replicas;
+pub(crate) use super::engines::Replicas;
 
 /// Connects a clerk with this lease.
 pub(crate) async fn clerk(servers: &Servers, lease: Duration) -> Clerk {

@@ -4,7 +4,7 @@ use lockservice::config::MAX_FRAME_BYTES;
 use lockservice::rpc::{Purpose, client_transport, dial};
 use lockservice::service::{Cursor, LockServiceClient};
 use lockservice::testkit::wait_within;
-use lockservice::{LockValue, QueueEntryInfo, SystemNetwork};
+use lockservice::{LockValue, SystemNetwork};
 use tarpc::{client, context};
 
 use super::fixture::{Engine, LONG};
@@ -75,18 +75,4 @@ async fn the_released_methods_show_every_holder_of_the_longest_values_at_any_ser
             );
         }
     }
-}
-
-#[test]
-fn the_released_json_of_an_entry_is_still_read_and_gains_two_fields() {
-    let mut json = serde_json::json!({
-        "client": 7, "session": 8, "mode": "Shared", "token": 9, "since": 10, "name": "n",
-        "address": null, "inside": [], "retained_for": null, "is_left": false,
-    });
-    let entry: QueueEntryInfo = serde_json::from_value(json.clone()).expect("an entry");
-    assert_eq!((entry.weight, entry.value), (1, None));
-    json["weight"] = 3.into();
-    json["value"] = "db-1:7000".into();
-    let entry: QueueEntryInfo = serde_json::from_value(json.clone()).expect("an entry");
-    assert_eq!(serde_json::to_value(entry).ok(), Some(json));
 }
