@@ -24,14 +24,11 @@ EXTRAS=jemalloc,otel
 # The tests that need root. Neither `cargo test` nor `--all-targets` includes them.
 ROOT_TESTS=(--test hosts --test memory)
 
-# The system tests that keep every core busy. They run one at a time, so that they starve no other.
+# The tests that keep every core busy. They run one at a time, so that they starve no other.
 LOADS=(
     a_large_snapshot a_server_with_many_holders more_observers_than_a_connection
     thousands_of_handshakes a_hundred_distant_clerks
 )
-
-# The ignored tests of `library` that other tests run, as their child processes.
-CHILDREN=(fence::the_part_of_a_child leader_example::a_replica a_scenario_that_fails_in_a_child)
 
 check_features() {
     local features
@@ -55,11 +52,12 @@ check_exhaustively() {
     from_debian valgrind || skip "the programs are not run under valgrind: there is none"
     command -v systemd-analyze >/dev/null || skip "schedules have no oracle: there is no systemd"
     install_nginx || skip "the configuration for nginx is not tested: there is no nginx"
+    install_promtool || skip "the alerts of the failure matrix are not confirmed: no promtool"
     cargo test --locked --lib --test simulation --test shapes -- --ignored
-    cargo test --locked --test library -- --ignored "${CHILDREN[@]/#/--skip=}"
+    cargo test --locked --test library -- --ignored "${LOADS[@]/#/--skip=}"
     cargo test --locked --test system -- --ignored --skip hostile::overload "${LOADS[@]/#/--skip=}"
-    cargo test --locked --test system -- --ignored --test-threads=1 "${LOADS[@]}"
-    LONG_TESTS=1 cargo test --locked --test system -- locks::owned::queue
+    cargo test --locked --test library --test system -- --ignored --test-threads=1 "${LOADS[@]}"
+    LONG_TESTS=1 cargo test --locked --test library -- owned::queue
     LONG_TESTS=1 cargo test --locked --test system -- the_age_of_its_snapshot
     cargo test --locked --bin lockservice-loads
     PROPTEST_CASES=512 cargo test --locked --lib -- properties checker::
@@ -136,23 +134,13 @@ check_package() {
 # Tests the alert rules by promtool, and the status page in Chromium. Without root, it uses what is
 # installed.
 check_monitoring() {
-    local bin promtool=target/prometheus/usr/bin/promtool
-    if ((EUID == 0)) && command -v apt-get >/dev/null; then
-        apt-get -qq update
-        command -v chromedriver >/dev/null || apt-get -qq install -y chromium-driver >/dev/null
-        # Installed, it would start a service.
-        [[ -x $promtool ]] || (
-            mkdir -p target && cd target || exit
-            apt-get -qq -o APT::Sandbox::User=root download prometheus
-            dpkg-deb --extract prometheus_*.deb prometheus && rm prometheus_*.deb
-        )
-    fi
-    [[ -x $promtool ]] || promtool=promtool
-    if command -v "$promtool" >/dev/null; then
+    local bin promtool=
+    from_debian chromedriver chromium-driver || true
+    if install_promtool; then
+        promtool=$(command -v promtool)
         "$promtool" test rules monitoring/alerts_test.yml
     else
         skip "the alert rules are not tested: there is no promtool"
-        promtool=
     fi
     if command -v chromedriver >/dev/null; then
         bin=$(programs)

@@ -73,3 +73,15 @@ install_nginx() {
             dpkg-deb --extract libnginx-mod-stream_*.deb . && dpkg-deb --extract nginx_*.deb .
     )
 }
+
+# The same for Prometheus's promtool.
+install_promtool() {
+    PATH=$PWD/target/prometheus/usr/bin:$PATH
+    command -v promtool >/dev/null && return
+    ((EUID == 0)) && command -v apt-get >/dev/null && apt-get -qq update || return
+    (
+        mkdir -p target && cd target &&
+            apt-get -qq -o APT::Sandbox::User=root download prometheus &&
+            dpkg-deb --extract prometheus_*.deb prometheus && rm prometheus_*.deb
+    )
+}
