@@ -401,7 +401,7 @@ impl Machine {
     /// The lifetime of a retained lock that is the record of a job's success.
     pub(crate) fn record_lifetime(&self, token: Token) -> Option<Lifetime> {
         let lock = self.retained.get(token)?;
-        let entry = self.locks.entry_at(&lock.name, lock.arrival)?;
+        let entry = self.locks.entry_at(&lock.name, lock.ordinal)?;
         Lifetime::of_record(&lock.name, self.values.get(&entry.request))
     }
 

@@ -258,7 +258,7 @@ pub enum Outcome {
     Refused(Refusal),
 }
 
-/// The part of a lock that a command has changed. A queue entry is named by its arrival number, the
+/// The part of a lock that a command has changed. A queue entry is named by its ordinal, the
 /// op number of the command that made it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Touched {

@@ -90,7 +90,7 @@ impl Machine {
         let Some(QueueEntry {
             request,
             grant: None,
-        }) = lock.entry(own.arrival)
+        }) = lock.entry(own.ordinal)
         else {
             return false;
         };
@@ -103,7 +103,7 @@ impl Machine {
         let mut most = request.mode.most_holders();
         let ahead = lock
             .entries(OpNumber(0))
-            .take_while(|(arrival, _)| *arrival < own.arrival);
+            .take_while(|(ordinal, _)| *ordinal < own.ordinal);
         for (_, entry) in ahead.filter(|(_, entry)| !departures.include(*entry)) {
             weight += u64::from(entry.request.weight.get());
             most = most.min(entry.request.mode.most_holders());

@@ -9,7 +9,7 @@
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::owned::{AcquireRequest, Arrival, QueueEntry, RetainedLock};
+use super::owned::{AcquireRequest, Ordinal, QueueEntry, RetainedLock};
 use super::session::SessionInfo;
 use crate::service::{LockMode, Revision, SessionTerms};
 use crate::types::{
@@ -134,7 +134,7 @@ fn push_terms(bytes: &mut Vec<u8>, terms: &SessionTerms) {
 
 /// Hashes a retention. The queue entry has a hash of its own.
 pub(super) fn of_retained(token: Token, lock: &RetainedLock) -> EntryHash {
-    let numbers = [of_lock(&lock.name).0, lock.arrival.0, token.0];
+    let numbers = [of_lock(&lock.name).0, lock.ordinal.0, token.0];
     let mut bytes: Vec<_> = numbers.iter().flat_map(|it| it.to_le_bytes()).collect();
     bytes.extend(lock.left.millis().to_le_bytes());
     if let Some(owner) = &lock.left_by {
@@ -164,14 +164,14 @@ pub(super) fn of_broken(number: SessionId, revision: Revision, acquired: Seq) ->
 }
 
 /// Hashes a queue entry, from the hash of the lock's name.
-pub(super) fn of_queue_entry(lock: EntryHash, arrival: Arrival, entry: &QueueEntry) -> EntryHash {
+pub(super) fn of_queue_entry(lock: EntryHash, ordinal: Ordinal, entry: &QueueEntry) -> EntryHash {
     let (token, contended, since) = entry.grant.map_or((0, 0, 0), |grant| {
         let contended = grant.contended.map_or(0, |revision| revision.0);
         (grant.token.0, contended, grant.since.0)
     });
     let numbers = [
         lock.0,
-        arrival.0,
+        ordinal.0,
         entry.request.session.0,
         entry.request.seq.0,
         token,

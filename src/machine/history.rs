@@ -30,7 +30,7 @@ use std::time::Duration;
 use self::census::{Census, Frequency, Keys};
 use self::horizon::Horizons;
 use self::queue::Queue;
-use super::owned::{AcquireRequest, Arrival, Grant, Owner};
+use super::owned::{AcquireRequest, Grant, Ordinal, Owner};
 use super::{BreakNote, Machine, footprint};
 use crate::config::MAX_SHOWN_BYTES;
 use crate::service::{
@@ -110,10 +110,10 @@ struct Grants {
     uncounted: usize,
     horizons: Horizons,
     /// When each entry that had to wait has joined its queue.
-    queued: BTreeMap<Arrival, UnixTime>,
+    queued: BTreeMap<Ordinal, UnixTime>,
     max_queued: usize,
-    /// An entry with a later arrival number was granted at once, unless it is in `queued`.
-    queued_after: Arrival,
+    /// An entry with a later ordinal was granted at once, unless it is in `queued`.
+    queued_after: Ordinal,
     /// The position of the last grant.
     last: Position,
     /// The server's wall clock.
@@ -191,9 +191,9 @@ impl Machine {
     }
 
     /// Notes that a waiter has left its queue without the lock.
-    pub(super) fn forget_waiter(&mut self, arrival: Arrival) {
+    pub(super) fn forget_waiter(&mut self, ordinal: Ordinal) {
         if let Some(grants) = &mut self.history.0 {
-            grants.queued.remove(&arrival);
+            grants.queued.remove(&ordinal);
         }
     }
 
@@ -201,7 +201,7 @@ impl Machine {
     pub(super) fn record_end(
         &mut self,
         name: &LockName,
-        (arrival, request, grant): (Arrival, AcquireRequest, Grant),
+        (ordinal, request, grant): (Ordinal, AcquireRequest, Grant),
         owner: impl FnOnce(&Self) -> Option<Owner>,
         Ending { end, note }: Ending<'_>,
     ) {
@@ -220,7 +220,7 @@ impl Machine {
             token: grant.token,
             since: grant.since,
             until: self.clock,
-            waited_seconds: grants.take_wait(arrival, grant.since),
+            waited_seconds: grants.take_wait(ordinal, grant.since),
             contended: grant.contended.is_some(),
             end,
             note: note.cloned(),
@@ -248,7 +248,7 @@ impl Grants {
             horizons,
             queued: BTreeMap::new(),
             max_queued: 2 * sixteenth / WAITER_BYTES,
-            queued_after: Arrival::default(),
+            queued_after: Ordinal::default(),
             last: Position {
                 op: OpNumber(0),
                 index: 0,
@@ -287,10 +287,10 @@ impl Grants {
     }
 
     /// Returns how many seconds an entry has waited for its grant, if that is known.
-    fn take_wait(&mut self, arrival: Arrival, granted: UnixTime) -> Option<u32> {
-        match self.queued.remove(&arrival) {
+    fn take_wait(&mut self, ordinal: Ordinal, granted: UnixTime) -> Option<u32> {
+        match self.queued.remove(&ordinal) {
             Some(queued) => u32::try_from(granted.0.saturating_sub(queued.0)).ok(),
-            None => (arrival > self.queued_after).then_some(0),
+            None => (ordinal > self.queued_after).then_some(0),
         }
     }
 

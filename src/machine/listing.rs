@@ -101,8 +101,8 @@ impl Machine {
     /// The holder of the lock `name` by `token`.
     #[must_use]
     pub fn holder(&self, name: &LockName, token: Token) -> Option<QueueEntryInfo> {
-        let Holder { arrival, .. } = self.locks.holder(name, token)?;
-        self.entry_info(&self.locks.entry_at(name, arrival)?)
+        let Holder { ordinal, .. } = self.locks.holder(name, token)?;
+        self.entry_info(&self.locks.entry_at(name, ordinal)?)
     }
 
     pub(super) fn entry_info(&self, entry: &QueueEntry) -> Option<QueueEntryInfo> {

@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 
 use super::digest::{self, EntryHash, Sum};
 use super::footprint;
-use super::owned::{AcquireRequest, Arrival, Grant, Holder, Owned, QueueEntry, Unowned};
+use super::owned::{AcquireRequest, Grant, Holder, Ordinal, Owned, QueueEntry, Unowned};
 use super::shards::{self, Table, Walk};
 use super::usage::Usage;
 use crate::service::{LockMode, Revision};
@@ -147,8 +147,8 @@ impl Locks {
         }
     }
 
-    pub(super) fn entry_at(&self, name: &LockName, arrival: Arrival) -> Option<QueueEntry> {
-        self.owned(name)?.entry(arrival)
+    pub(super) fn entry_at(&self, name: &LockName, ordinal: Ordinal) -> Option<QueueEntry> {
+        self.owned(name)?.entry(ordinal)
     }
 
     /// The holder with this token.
@@ -165,12 +165,12 @@ impl Locks {
         self.table.shard(shard)
     }
 
-    /// Inserts a queue entry. Returns false if its arrival number is not new.
-    pub(super) fn insert(&mut self, name: &LockName, arrival: Arrival, entry: QueueEntry) -> bool {
+    /// Inserts a queue entry. Returns false if its ordinal is not new.
+    pub(super) fn insert(&mut self, name: &LockName, ordinal: Ordinal, entry: QueueEntry) -> bool {
         let hash = digest::of_lock(name);
-        let new = self.change(name, hash, |owned| owned.insert(arrival, entry));
+        let new = self.change(name, hash, |owned| owned.insert(ordinal, entry));
         if new {
-            self.sum.add(digest::of_queue_entry(hash, arrival, &entry));
+            self.sum.add(digest::of_queue_entry(hash, ordinal, &entry));
             self.entries += 1;
             self.bytes += footprint::of_queue_entry(name);
             self.waiters += u64::from(entry.grant.is_none());
@@ -180,12 +180,12 @@ impl Locks {
     }
 
     /// Removes a queue entry. The caller must then grant the lock to waiters.
-    pub(super) fn remove(&mut self, name: &LockName, arrival: Arrival) -> Option<QueueEntry> {
+    pub(super) fn remove(&mut self, name: &LockName, ordinal: Ordinal) -> Option<QueueEntry> {
         let hash = digest::of_lock(name);
         self.table.get(slot(hash), name)?.as_ref()?;
-        let entry = self.change(name, hash, |owned| owned.remove(arrival))?;
+        let entry = self.change(name, hash, |owned| owned.remove(ordinal))?;
         self.sum
-            .remove(digest::of_queue_entry(hash, arrival, &entry));
+            .remove(digest::of_queue_entry(hash, ordinal, &entry));
         self.entries -= 1;
         self.bytes -= footprint::of_queue_entry(name);
         self.waiters -= u64::from(entry.grant.is_none());
@@ -201,39 +201,39 @@ impl Locks {
         name: &LockName,
         since: UnixTime,
         mut next_revision: impl FnMut() -> Revision,
-        mut notified: impl FnMut(Arrival, AcquireRequest, Grant),
+        mut notified: impl FnMut(Ordinal, AcquireRequest, Grant),
     ) {
         if self.waiters == 0 {
             return;
         }
-        while let Some(arrival) = self.owned(name).and_then(Owned::next_in_turn) {
+        while let Some(ordinal) = self.owned(name).and_then(Owned::next_in_turn) {
             let grant = Grant {
                 token: Token(next_revision().0),
                 contended: None,
                 since,
             };
-            self.update(name, arrival, grant, &mut notified);
+            self.update(name, ordinal, grant, &mut notified);
         }
         let unaware = self.owned(name).map(Owned::unaware);
-        for arrival in unaware.into_iter().flatten() {
-            let entry = self.entry_at(name, arrival);
+        for ordinal in unaware.into_iter().flatten() {
+            let entry = self.entry_at(name, ordinal);
             let Some(grant) = entry.and_then(|entry| entry.grant) else {
                 continue;
             };
             let contended = Some(next_revision());
-            self.update(name, arrival, Grant { contended, ..grant }, &mut notified);
+            self.update(name, ordinal, Grant { contended, ..grant }, &mut notified);
         }
     }
 
     fn update(
         &mut self,
         name: &LockName,
-        arrival: Arrival,
+        ordinal: Ordinal,
         grant: Grant,
-        notified: &mut impl FnMut(Arrival, AcquireRequest, Grant),
+        notified: &mut impl FnMut(Ordinal, AcquireRequest, Grant),
     ) {
         let hash = digest::of_lock(name);
-        let Some(before) = self.change(name, hash, |owned| owned.grant(arrival, grant)) else {
+        let Some(before) = self.change(name, hash, |owned| owned.grant(ordinal, grant)) else {
             return;
         };
         let request = before.request;
@@ -242,10 +242,10 @@ impl Locks {
             grant: Some(grant),
         };
         self.sum
-            .remove(digest::of_queue_entry(hash, arrival, &before));
-        self.sum.add(digest::of_queue_entry(hash, arrival, &after));
+            .remove(digest::of_queue_entry(hash, ordinal, &before));
+        self.sum.add(digest::of_queue_entry(hash, ordinal, &after));
         self.waiters -= u64::from(before.grant.is_none());
-        notified(arrival, request, grant);
+        notified(ordinal, request, grant);
     }
 
     /// Changes the entries of a lock; removes it if it is free, and shrinks it if it is unowned.
@@ -275,7 +275,7 @@ impl Locks {
     pub(super) fn queue_of(&self, name: &LockName) -> Queue {
         let entry = self.entry(name);
         let owned = self.owned(name).into_iter();
-        let entries = owned.flat_map(|owned| owned.entries(Arrival::default()));
+        let entries = owned.flat_map(|owned| owned.entries(Ordinal::default()));
         Queue {
             unowned: entry.and_then(unowned).is_some(),
             entries: entries

@@ -1,7 +1,7 @@
 //! The queue of one lock that sessions own or wait for: first come, first served.
 //!
-//! Each queue entry has an arrival number, the op number of its command. The queue is ordered by
-//! arrival, on every server and after every snapshot transfer. A new request waits behind the
+//! Each queue entry has an ordinal, the op number of its command. The queue is ordered by
+//! ordinal, on every server and after every snapshot transfer. A new request waits behind the
 //! waiters, even if it could share the lock with the holders, so no waiter starves.
 //!
 //! A mode limits the total weight of the holders. The next waiter is granted the lock as soon as
@@ -20,7 +20,7 @@ use crate::types::{
 };
 
 /// The op number of the command that made a queue entry. A watch reports it as `Update::ticket`.
-pub(super) type Arrival = OpNumber;
+pub(super) type Ordinal = OpNumber;
 
 /// A session's request for the lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -64,10 +64,10 @@ pub(super) struct QueueEntry {
 }
 
 impl QueueEntry {
-    pub(super) const fn touched(&self, arrival: Arrival) -> Touched {
+    pub(super) const fn touched(&self, ordinal: Ordinal) -> Touched {
         match self.grant {
-            Some(_) => Touched::Holder(arrival),
-            None => Touched::Waiter(arrival),
+            Some(_) => Touched::Holder(ordinal),
+            None => Touched::Waiter(ordinal),
         }
     }
 }
@@ -75,7 +75,7 @@ impl QueueEntry {
 /// A holder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Holder {
-    pub(super) arrival: Arrival,
+    pub(super) ordinal: Ordinal,
     pub(super) request: AcquireRequest,
     pub(super) grant: Grant,
 }
@@ -105,9 +105,9 @@ pub(super) struct Owned {
     most_holders: u32,
     /// The total weight of the holders.
     weight: u64,
-    /// Ordered by arrival number. Usually there is one.
+    /// Ordered by ordinal. Usually there is one.
     holders: Vec<Holder>,
-    queue: BTreeMap<Arrival, AcquireRequest>,
+    queue: BTreeMap<Ordinal, AcquireRequest>,
 }
 
 impl Default for Owned {
@@ -154,21 +154,21 @@ impl Owned {
         self.unowned.is_none() && self.holders.is_empty() && self.queue.is_empty()
     }
 
-    pub(super) fn entry(&self, arrival: Arrival) -> Option<QueueEntry> {
-        if let Ok(at) = self.find(arrival) {
+    pub(super) fn entry(&self, ordinal: Ordinal) -> Option<QueueEntry> {
+        if let Ok(at) = self.find(ordinal) {
             return self.holders.get(at).map(Holder::entry);
         }
-        let request = *self.queue.get(&arrival)?;
+        let request = *self.queue.get(&ordinal)?;
         Some(QueueEntry {
             request,
             grant: None,
         })
     }
 
-    /// The position of the holder with this arrival number, or where it would be inserted.
-    fn find(&self, arrival: Arrival) -> Result<usize, usize> {
+    /// The position of the holder with this ordinal, or where it would be inserted.
+    fn find(&self, ordinal: Ordinal) -> Result<usize, usize> {
         self.holders
-            .binary_search_by_key(&arrival, |holder| holder.arrival)
+            .binary_search_by_key(&ordinal, |holder| holder.ordinal)
     }
 
     pub(super) fn holders(&self) -> &[Holder] {
@@ -179,16 +179,16 @@ impl Owned {
         self.queue.len() as u64
     }
 
-    /// All queue entries from the arrival number `from` on, in order: holders come before waiters.
-    pub(super) fn entries(&self, from: Arrival) -> impl Iterator<Item = (Arrival, QueueEntry)> {
+    /// All queue entries from the ordinal `from` on, in order: holders come before waiters.
+    pub(super) fn entries(&self, from: Ordinal) -> impl Iterator<Item = (Ordinal, QueueEntry)> {
         let (Ok(first) | Err(first)) = self.find(from);
         let holders = self.holders[first..].iter();
-        let holders = holders.map(|holder| (holder.arrival, holder.entry()));
+        let holders = holders.map(|holder| (holder.ordinal, holder.entry()));
         let queue = self.queue.range(from..);
-        holders.chain(queue.map(|(arrival, request)| {
+        holders.chain(queue.map(|(ordinal, request)| {
             let request = *request;
             (
-                *arrival,
+                *ordinal,
                 QueueEntry {
                     request,
                     grant: None,
@@ -197,9 +197,9 @@ impl Owned {
         }))
     }
 
-    /// Inserts a queue entry. Returns false if its arrival number is not new.
-    pub(super) fn insert(&mut self, arrival: Arrival, entry: QueueEntry) -> bool {
-        let (Err(at), false) = (self.find(arrival), self.queue.contains_key(&arrival)) else {
+    /// Inserts a queue entry. Returns false if its ordinal is not new.
+    pub(super) fn insert(&mut self, ordinal: Ordinal, entry: QueueEntry) -> bool {
+        let (Err(at), false) = (self.find(ordinal), self.queue.contains_key(&ordinal)) else {
             return false;
         };
         match entry.grant {
@@ -209,7 +209,7 @@ impl Owned {
                 }
                 let request = entry.request;
                 let holder = Holder {
-                    arrival,
+                    ordinal,
                     request,
                     grant,
                 };
@@ -217,27 +217,27 @@ impl Owned {
                 self.weight += u64::from(request.weight.get());
                 self.most_holders = self.most_holders.min(request.mode.most_holders());
             }
-            None => drop(self.queue.insert(arrival, entry.request)),
+            None => drop(self.queue.insert(ordinal, entry.request)),
         }
         true
     }
 
     /// Grants the lock to an entry, or changes its grant. Returns the entry as it was.
-    pub(super) fn grant(&mut self, arrival: Arrival, grant: Grant) -> Option<QueueEntry> {
-        if let Ok(at) = self.find(arrival) {
+    pub(super) fn grant(&mut self, ordinal: Ordinal, grant: Grant) -> Option<QueueEntry> {
+        if let Ok(at) = self.find(ordinal) {
             let holder = self.holders.get_mut(at)?;
             let before = holder.entry();
             holder.grant = grant;
             return Some(before);
         }
-        let before = self.remove(arrival)?;
+        let before = self.remove(ordinal)?;
         let grant = Some(grant);
-        self.insert(arrival, QueueEntry { grant, ..before });
+        self.insert(ordinal, QueueEntry { grant, ..before });
         Some(before)
     }
 
-    pub(super) fn remove(&mut self, arrival: Arrival) -> Option<QueueEntry> {
-        if let Ok(at) = self.find(arrival) {
+    pub(super) fn remove(&mut self, ordinal: Ordinal) -> Option<QueueEntry> {
+        if let Ok(at) = self.find(ordinal) {
             let holder = self.holders.remove(at);
             self.weight -= u64::from(holder.request.weight.get());
             if holder.request.mode.most_holders() == self.most_holders {
@@ -245,7 +245,7 @@ impl Owned {
             }
             return Some(holder.entry());
         }
-        let request = self.queue.remove(&arrival)?;
+        let request = self.queue.remove(&ordinal)?;
         if self.queue.is_empty() {
             // An emptied `BTreeMap` keeps its last node allocated, and a new map has no node.
             self.queue = BTreeMap::new();
@@ -257,10 +257,10 @@ impl Owned {
     }
 
     /// The first waiter, if it can be granted the lock.
-    pub(super) fn next_in_turn(&self) -> Option<Arrival> {
-        let (arrival, request) = self.queue.first_key_value()?;
+    pub(super) fn next_in_turn(&self) -> Option<Ordinal> {
+        let (ordinal, request) = self.queue.first_key_value()?;
         self.has_room_for(request.mode, request.weight)
-            .then_some(*arrival)
+            .then_some(*ordinal)
     }
 
     /// The new `most_holders` after a holder has left. The search is rarely long, because most
@@ -277,7 +277,7 @@ impl Owned {
     }
 
     /// The holders that have not been notified yet that others wait.
-    pub(super) fn unaware(&self) -> Vec<Arrival> {
+    pub(super) fn unaware(&self) -> Vec<Ordinal> {
         if self.queue.is_empty() {
             return Vec::new();
         }
@@ -286,7 +286,7 @@ impl Owned {
         let newest_first = self.holders.iter().rev();
         newest_first
             .take_while(|holder| holder.grant.contended.is_none())
-            .map(|holder| holder.arrival)
+            .map(|holder| holder.ordinal)
             .collect()
     }
 }
@@ -302,7 +302,7 @@ pub(super) struct Owner {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct RetainedLock {
     pub(super) name: LockName,
-    pub(super) arrival: Arrival,
+    pub(super) ordinal: Ordinal,
     pub(super) left: Retention,
     /// Its holder, once the session has released it.
     pub(super) left_by: Option<Owner>,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::command::{Command, Outcome, Touched};
 use super::history::Ending;
-use super::owned::{AcquireRequest, Arrival, Grant, Holder, Owner, QueueEntry, RetainedLock};
+use super::owned::{AcquireRequest, Grant, Holder, Ordinal, Owner, QueueEntry, RetainedLock};
 use super::session::SessionInfo;
 use super::session_index::EntryRef;
 use super::{BreakNote, DuplicateLookup, Machine, Step};
@@ -53,12 +53,12 @@ impl Machine {
             return Outcome::Acquired(Acquired::Held);
         }
         let grant = is_admitted.then(|| self.new_grant(step.issuer));
-        let arrival = self.op;
+        let ordinal = self.op;
         let queue_entry = QueueEntry { request, grant };
-        self.locks.insert(name, arrival, queue_entry);
+        self.locks.insert(name, ordinal, queue_entry);
         self.values.set(&request, attributes.value.clone());
-        (step.touch)(name, queue_entry.touched(arrival));
-        let entry = (name.clone(), arrival);
+        (step.touch)(name, queue_entry.touched(ordinal));
+        let entry = (name.clone(), ordinal);
         self.sessions.insert(id.session, id.seq, entry, grant);
         let Some(Grant { token, .. }) = grant else {
             self.record_waiter();
@@ -110,10 +110,10 @@ impl Machine {
 
     /// The lock that a session holds by its call `acquired`.
     fn held_by(&self, session: SessionId, acquired: Seq) -> Option<(LockName, Holder)> {
-        let EntryRef { name, arrival, .. } = self.sessions.find(session, acquired)?.clone();
-        let QueueEntry { request, grant } = self.locks.entry_at(&name, arrival)?;
+        let EntryRef { name, ordinal, .. } = self.sessions.find(session, acquired)?.clone();
+        let QueueEntry { request, grant } = self.locks.entry_at(&name, ordinal)?;
         let holder = Holder {
-            arrival,
+            ordinal,
             request,
             grant: grant?,
         };
@@ -146,7 +146,7 @@ impl Machine {
         let held = self.held_by(id.session, acquired);
         if let Some((name, holder)) = &held {
             self.values.set(&holder.request, Some(value.clone()));
-            (step.touch)(name, Touched::Holder(holder.arrival));
+            (step.touch)(name, Touched::Holder(holder.ordinal));
         }
         self.clients.store_outcome(id, held.is_some());
         Outcome::Call(held.is_some())
@@ -165,13 +165,13 @@ impl Machine {
         }
         let held = self.held_by(id.session, acquired);
         let is_held = held.is_some();
-        if let Some((name, Holder { arrival, grant, .. })) = held {
-            (step.touch)(&name, Touched::Holder(arrival));
+        if let Some((name, Holder { ordinal, grant, .. })) = held {
+            (step.touch)(&name, Touched::Holder(ordinal));
             self.retained.remove(grant.token);
             if !retention.is_zero() {
                 let lock = RetainedLock {
                     name,
-                    arrival,
+                    ordinal,
                     left: retention,
                     left_by: None,
                 };
@@ -190,10 +190,10 @@ impl Machine {
         } else if let Some(lock) = self.retained.remove(token) {
             if lock.left_by.is_some() {
                 let ending = GrantEnd::RetentionEnded.into();
-                self.remove_entry(&lock.name, lock.arrival, |_| lock.left_by, ending, step);
+                self.remove_entry(&lock.name, lock.ordinal, |_| lock.left_by, ending, step);
                 self.grant_and_notify(&lock.name, step);
             } else {
-                (step.touch)(&lock.name, Touched::Holder(lock.arrival));
+                (step.touch)(&lock.name, Touched::Holder(lock.ordinal));
             }
         }
         Outcome::Dropped(is_retained)
@@ -212,7 +212,7 @@ impl Machine {
         }
         let holder = self.locks.holder(name, token);
         if let Some(Holder {
-            arrival, request, ..
+            ordinal, request, ..
         }) = holder
         {
             let AcquireRequest { session, seq, .. } = request;
@@ -230,7 +230,7 @@ impl Machine {
                 |machine: &Self| Some(machine.owner(machine.session(session)?.client, session));
             let owner = |machine: &Self| left_by.or_else(|| open(machine));
             let end = GrantEnd::Broken;
-            self.remove_entry(name, arrival, owner, Ending { end, note }, step);
+            self.remove_entry(name, ordinal, owner, Ending { end, note }, step);
             self.grant_and_notify(name, step);
         }
         let was_held = holder.is_some();
@@ -246,35 +246,35 @@ impl Machine {
         end: GrantEnd,
         step: &mut Step<'_>,
     ) -> bool {
-        let EntryRef { name, arrival, .. } = entry;
+        let EntryRef { name, ordinal, .. } = entry;
         if self.retained.len() > 0
-            && let Some(QueueEntry { grant, .. }) = self.locks.entry_at(name, *arrival)
+            && let Some(QueueEntry { grant, .. }) = self.locks.entry_at(name, *ordinal)
             && let Some(Grant { token, .. }) = grant
             && self.retained.leave(token, owner(self))
         {
-            (step.touch)(name, Touched::Holder(*arrival));
+            (step.touch)(name, Touched::Holder(*ordinal));
             return true;
         }
-        self.remove_entry(name, *arrival, |it| Some(owner(it)), end.into(), step)
+        self.remove_entry(name, *ordinal, |it| Some(owner(it)), end.into(), step)
     }
 
     /// Removes a queue entry with its value. Returns whether it held the lock.
     fn remove_entry(
         &mut self,
         name: &LockName,
-        arrival: Arrival,
+        ordinal: Ordinal,
         owner: impl FnOnce(&Self) -> Option<Owner>,
         ending: Ending<'_>,
         step: &mut Step<'_>,
     ) -> bool {
-        let Some(entry) = self.locks.remove(name, arrival) else {
+        let Some(entry) = self.locks.remove(name, ordinal) else {
             return false;
         };
         self.values.set(&entry.request, None);
-        (step.touch)(name, entry.touched(arrival));
+        (step.touch)(name, entry.touched(ordinal));
         match entry.grant {
-            Some(grant) => self.record_end(name, (arrival, entry.request, grant), owner, ending),
-            None => self.forget_waiter(arrival),
+            Some(grant) => self.record_end(name, (ordinal, entry.request, grant), owner, ending),
+            None => self.forget_waiter(ordinal),
         }
         entry.grant.is_some()
     }
@@ -319,11 +319,11 @@ impl Machine {
         let sessions = &mut self.sessions;
         let new_revision = || revision_after(revision, op, issuer);
         let locks = &mut self.locks;
-        locks.grant_waiters(name, self.clock, new_revision, |arrival, request, grant| {
+        locks.grant_waiters(name, self.clock, new_revision, |ordinal, request, grant| {
             sessions.note(request.session, request.seq, grant);
             (step.notify)(request.session);
             if grant.contended.is_none() {
-                (step.touch)(name, Touched::Holder(arrival));
+                (step.touch)(name, Touched::Holder(ordinal));
             }
         });
     }
@@ -358,7 +358,7 @@ impl Machine {
             return Acquired::Held;
         }
         let entry = self.sessions.find(id.session, id.seq);
-        let queue_entry = entry.and_then(|it| self.locks.entry_at(&it.name, it.arrival));
+        let queue_entry = entry.and_then(|it| self.locks.entry_at(&it.name, it.ordinal));
         match queue_entry {
             None => Acquired::Ended,
             Some(QueueEntry { grant: None, .. }) => Acquired::Queued,
@@ -376,7 +376,7 @@ impl Machine {
             ..Notifications::default()
         };
         for (revision, acquired, entry) in self.sessions.notifications(session, since).take(most) {
-            let queue_entry = self.locks.entry_at(&entry.name, entry.arrival);
+            let queue_entry = self.locks.entry_at(&entry.name, entry.ordinal);
             if let Some(grant) = queue_entry.and_then(|queue_entry| queue_entry.grant) {
                 notifications.changes.push(Change {
                     acquired,
@@ -406,7 +406,7 @@ impl Machine {
         let page = entries.by_ref().take(most);
         let mut holdings: Vec<_> = page
             .map(|(acquired, entry)| {
-                let queue_entry = self.locks.entry_at(&entry.name, entry.arrival);
+                let queue_entry = self.locks.entry_at(&entry.name, entry.ordinal);
                 let grant = queue_entry.and_then(|queue_entry| queue_entry.grant);
                 let state = grant.map_or(HoldingState::Queued, |grant| HoldingState::Held {
                     token: grant.token,
@@ -435,7 +435,7 @@ impl Machine {
     pub(crate) fn has_successor(&self, session: SessionId, acquired: Seq) -> bool {
         self.sessions.find(session, acquired).is_some_and(|own| {
             let lock = self.locks.owned(&own.name);
-            lock.is_some_and(|lock| lock.entries(own.arrival.next()).next().is_some())
+            lock.is_some_and(|lock| lock.entries(own.ordinal.next()).next().is_some())
         })
     }
 
@@ -480,7 +480,7 @@ impl Machine {
         }
         let mut entries = self.sessions.entries_from(session, Seq(0));
         let (_, entry) = entries.find(|(_, entry)| entry.name == *name)?;
-        lock.entry(entry.arrival)
+        lock.entry(entry.ordinal)
     }
 
     fn is_session(&self, session: SessionId) -> bool {

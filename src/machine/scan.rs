@@ -2,7 +2,7 @@
 
 use super::listing::sorted;
 use super::locks::{Entry, unowned};
-use super::owned::{Arrival, QueueEntry};
+use super::owned::{Ordinal, QueueEntry};
 use super::{Machine, Touched};
 use crate::config::{LOCKS_LISTED, MAX_SHOWN_BYTES};
 use crate::service::{Detailed, EntryState, ScanCursor, Scope, Update};
@@ -11,19 +11,19 @@ use crate::types::LockName;
 impl Machine {
     /// The current state of what a command has touched.
     pub(crate) fn update(&self, name: LockName, touched: Touched) -> Update {
-        let (arrival, state) = match touched {
+        let (ordinal, state) = match touched {
             Touched::Unowned => {
                 let held = self.locks.entry(&name).and_then(unowned);
                 (Update::UNOWNED, held.map(|_| EntryState::Unowned))
             }
-            Touched::Holder(arrival) | Touched::Waiter(arrival) => {
-                let entry = self.locks.entry_at(&name, arrival);
-                (arrival, entry.and_then(|entry| self.entry_state(&entry)))
+            Touched::Holder(ordinal) | Touched::Waiter(ordinal) => {
+                let entry = self.locks.entry_at(&name, ordinal);
+                (ordinal, entry.and_then(|entry| self.entry_state(&entry)))
             }
         };
         Update {
             name,
-            ticket: arrival,
+            ticket: ordinal,
             state: state.unwrap_or(EntryState::Absent),
         }
     }
@@ -43,7 +43,7 @@ impl Machine {
         &self,
         scope: &Scope,
         from: ScanCursor,
-        begun: Arrival,
+        begun: Ordinal,
     ) -> (Vec<Update>, Option<ScanCursor>) {
         let ScanCursor {
             mut shard,
@@ -66,7 +66,7 @@ impl Machine {
             for (name, lock) in locks {
                 let first = match &entry {
                     Some((next, _)) if name < next => continue,
-                    Some((next, arrival)) if name == next => *arrival,
+                    Some((next, ordinal)) if name == next => *ordinal,
                     _ => Update::UNOWNED,
                 };
                 let entries = self.entries_from(scope, name, lock, first);
@@ -90,19 +90,19 @@ impl Machine {
         scope: &Scope,
         name: &LockName,
         lock: &Entry,
-        first: Arrival,
+        first: Ordinal,
     ) -> impl Iterator<Item = Update> {
         let is_unowned = first == Update::UNOWNED && unowned(lock).is_some();
         let held = is_unowned.then_some((Update::UNOWNED, EntryState::Unowned));
         let entries = lock.iter().flat_map(move |owned| owned.entries(first));
         let entries = entries
             .take_while(|(_, entry)| scope.has_waiters() || entry.grant.is_some())
-            .filter_map(|(arrival, entry)| Some((arrival, self.entry_state(&entry)?)));
+            .filter_map(|(ordinal, entry)| Some((ordinal, self.entry_state(&entry)?)));
         held.into_iter()
             .chain(entries)
-            .map(|(arrival, state)| Update {
+            .map(|(ordinal, state)| Update {
                 name: name.clone(),
-                ticket: arrival,
+                ticket: ordinal,
                 state,
             })
     }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::owned::{Arrival, Grant};
+use super::owned::{Grant, Ordinal};
 use super::shards::{Slot as At, Table};
 use crate::service::Revision;
 use crate::types::{LockName, Seq, SessionId};
@@ -31,7 +31,7 @@ struct SessionEntries {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct EntryRef {
     pub(super) name: LockName,
-    pub(super) arrival: Arrival,
+    pub(super) ordinal: Ordinal,
     changed: Option<Revision>,
 }
 
@@ -48,7 +48,7 @@ impl SessionIndex {
         &mut self,
         session: SessionId,
         seq: Seq,
-        (name, arrival): (LockName, Arrival),
+        (name, ordinal): (LockName, Ordinal),
         grant: Option<Grant>,
     ) {
         let entry = self
@@ -57,7 +57,7 @@ impl SessionIndex {
         let changed = grant.map(Grant::changed);
         let entry_ref = EntryRef {
             name,
-            arrival,
+            ordinal,
             changed,
         };
         entry.entries.insert(seq, entry_ref);

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Machine;
 use super::locks::{Entry, unowned};
-use super::owned::{Arrival, QueueEntry, RetainedLock, Unowned};
+use super::owned::{Ordinal, QueueEntry, RetainedLock, Unowned};
 use super::session::Session;
 use super::shards::Walk;
 use super::values::Values;
@@ -35,8 +35,8 @@ const ENTRY_BYTES: usize = 80;
 pub struct Snapshot {
     header: Header,
     locks: Walk<LockName, Entry>,
-    /// The first remaining arrival number of the next lock, if a part of that lock has been cut.
-    begun: Option<Arrival>,
+    /// The first remaining ordinal of the next lock, if a part of that lock has been cut.
+    begun: Option<Ordinal>,
     sessions: Walk<SessionId, Session>,
     retained: Walk<Token, RetainedLock>,
     values: Values,
@@ -67,7 +67,7 @@ pub struct Chunk {
     /// The unowned locks.
     locks: Vec<UnownedLock>,
     /// The owned locks.
-    entries: Vec<(LockName, Arrival, QueueEntry)>,
+    entries: Vec<(LockName, Ordinal, QueueEntry)>,
     sessions: Vec<(SessionId, Session)>,
     retained: Vec<(Token, RetainedLock)>,
 }
@@ -176,7 +176,7 @@ impl Snapshot {
     fn cut_locks(
         &mut self,
         room: &mut usize,
-    ) -> (Vec<UnownedLock>, Vec<(LockName, Arrival, QueueEntry)>) {
+    ) -> (Vec<UnownedLock>, Vec<(LockName, Ordinal, QueueEntry)>) {
         let mut locks = Vec::new();
         let mut entries = Vec::new();
         while let Some((name, entry)) = self.locks.peek() {
@@ -191,7 +191,7 @@ impl Snapshot {
                 locks.push((name.clone(), identity));
             }
             let from = *self.begun.get_or_insert(OpNumber(0));
-            for (arrival, queue_entry) in entry.iter().flat_map(|owned| owned.entries(from)) {
+            for (ordinal, queue_entry) in entry.iter().flat_map(|owned| owned.entries(from)) {
                 let mut bytes = name.as_str().len() + ENTRY_BYTES;
                 if self.required_version.is_some() {
                     bytes += self
@@ -203,8 +203,8 @@ impl Snapshot {
                     return (locks, entries);
                 };
                 *room = rest;
-                entries.push((name.clone(), arrival, queue_entry));
-                self.begun = Some(arrival.next());
+                entries.push((name.clone(), ordinal, queue_entry));
+                self.begun = Some(ordinal.next());
             }
             self.begun = None;
             self.locks.advance();
@@ -298,15 +298,15 @@ impl SnapshotReceiver {
             ChunkKind::Extended { attributes, .. } => attributes,
         };
         let mut attributes = attributes.into_iter();
-        for (name, arrival, mut entry) in chunk.entries {
+        for (name, ordinal, mut entry) in chunk.entries {
             let AcquireAttributes { weight, value } = attributes.next().unwrap_or_default();
             entry.request.weight = weight;
             self.machine.values.set(&entry.request, value);
-            if !self.machine.locks.insert(&name, arrival, entry) {
+            if !self.machine.locks.insert(&name, ordinal, entry) {
                 return Err(SnapshotError::Malformed);
             }
             let request = entry.request;
-            let at = (name, arrival);
+            let at = (name, ordinal);
             let sessions = &mut self.machine.sessions;
             sessions.insert(request.session, request.seq, at, entry.grant);
         }
@@ -332,7 +332,7 @@ impl SnapshotReceiver {
             ..
         } = &mut self.machine;
         for (token, lock) in retained.iter() {
-            let entry = locks.entry_at(&lock.name, lock.arrival);
+            let entry = locks.entry_at(&lock.name, lock.ordinal);
             let request = entry
                 .filter(|entry| entry.grant.is_some_and(|grant| grant.token == token))
                 .map(|entry| entry.request)

@@ -93,7 +93,7 @@ fn a_state_without_new_features_keeps_its_released_chunks() {
     let mut chunks = chunks(machine.snapshot(), MAX_PAYLOAD_BYTES).into_iter();
     while let Some(it) = chunks.next() {
         let is_last = chunks.len() == 0;
-        let entries = it.entries.iter().map(|(name, arrival, entry)| {
+        let entries = it.entries.iter().map(|(name, ordinal, entry)| {
             let AcquireRequest {
                 session,
                 seq,
@@ -101,7 +101,7 @@ fn a_state_without_new_features_keeps_its_released_chunks() {
                 identity,
                 ..
             } = entry.request;
-            (name, arrival, session, seq, mode, identity, entry.grant)
+            (name, ordinal, session, seq, mode, identity, entry.grant)
         });
         let entries: Vec<_> = entries.collect();
         let released = (
