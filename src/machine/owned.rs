@@ -317,3 +317,27 @@ impl RetainedLock {
         NUMBERS + self.name.as_str().len() + text
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lock_with_one_holder_allocates_room_for_one() {
+        let request = AcquireRequest {
+            session: SessionId(1),
+            seq: Seq(0),
+            mode: LockMode::Exclusive,
+            identity: None,
+            weight: NonZeroU32::MIN,
+        };
+        let grant = Some(Grant {
+            token: Token(1),
+            contended: None,
+            since: UnixTime(0),
+        });
+        let mut lock = Owned::default();
+        assert!(lock.insert(OpNumber(2), QueueEntry { request, grant }));
+        assert_eq!(lock.holders.capacity(), 1);
+    }
+}

@@ -222,6 +222,16 @@ mod tests {
     }
 
     #[test]
+    fn a_full_shard_grows_by_a_quarter() {
+        let mut table = Table::new(SHARDS);
+        for len in 1..1_000 {
+            let key = len as u64;
+            table.insert(Slot(0), key, key);
+            assert!(room(&table) <= len * 5 / 4 + SMALL, "{len}");
+        }
+    }
+
+    #[test]
     fn an_emptied_table_keeps_little_unused_capacity() {
         let mut table = filled(100_000);
         assert!(room(&table) < 100_000 * 5 / 4 + SHARDS * SMALL);

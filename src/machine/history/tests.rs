@@ -378,3 +378,47 @@ fn a_page_visits_a_bounded_number_of_grants() {
     assert!(page.grants.is_empty() && page.next.is_some());
     assert_eq!(world.read("rare").0.len(), 1);
 }
+
+#[test]
+fn a_history_that_begins_late_reports_its_gap_once_the_wall_clock_has_passed_it() {
+    let mut world = World::new(0);
+    world.at(1_500);
+    world.run(["missed"]);
+    assert!(world.keep(SMALL, Some(OpNumber(0))).has_gap);
+    world.at(1_200);
+    assert_eq!(world.read("").1, 1_201);
+    let settings = HistorySettings {
+        bytes: SMALL,
+        logs_after: None,
+    };
+    world.machine.keep_history(settings, UnixTime(2_000));
+    assert_eq!(world.read("").1, 1_501);
+}
+
+#[test]
+fn a_history_that_replays_every_command_is_complete_since_its_first_grant() {
+    let mut world = World::new(SMALL);
+    world.at(7);
+    world.run(["replayed"]);
+    assert_eq!(world.read("").1, 7);
+}
+
+#[test]
+fn the_log_can_begin_after_the_history() {
+    let mut world = World::new(SMALL);
+    let after = Some(world.machine.op());
+    world.keep(SMALL, after);
+    world.run(["new"]);
+    assert_eq!(world.keep(SMALL, after).grants.len(), 1);
+}
+
+#[test]
+fn a_snapshot_leaves_no_waiter_of_the_old_state_behind() {
+    let mut world = World::new(SMALL);
+    let session = world.open();
+    world.acquire(session, "a");
+    world.acquire(session, "a");
+    assert_eq!(world.grants().queued.len(), 1);
+    world.machine.replace_state(Machine::default());
+    assert!(world.grants().queued.is_empty());
+}

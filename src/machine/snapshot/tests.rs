@@ -9,7 +9,7 @@ use crate::machine::owned::{AcquireRequest, Grant};
 use crate::machine::tests::{ALICE, BOB, Caller, name, open};
 use crate::machine::{Command, Outcome};
 use crate::service::{AcquireOptions, Acquired, CallId, LockMode, Revision, SessionTerms, Verb};
-use crate::types::{ClientId, Lease, Seq, ServerId, Token, UnixTime};
+use crate::types::{ClientId, Lease, Retention, Seq, ServerId, Token, UnixTime};
 
 const SMALL: usize = Snapshot::MIN_CHUNK_BYTES;
 
@@ -429,4 +429,47 @@ fn the_reckoned_size_of_a_queue_entry_is_an_upper_bound() {
     let reckoned = name.as_str().len() + ENTRY_BYTES;
     let bytes = postcard::to_stdvec(&(name, OpNumber(u64::MAX), entry)).expect("it encodes");
     assert!(bytes.len() <= reckoned, "{} > {reckoned}", bytes.len());
+}
+
+#[test]
+fn a_repeated_entry_or_retention_and_a_retention_without_its_grant_are_malformed() {
+    let mut machine = Machine::default();
+    let (client, session) = longest_session(&mut machine, 0);
+    let id = |seq| CallId {
+        client,
+        session,
+        seq: Seq(seq),
+        first_incomplete: Seq(0),
+    };
+    let options = AcquireOptions {
+        mode: LockMode::Exclusive,
+        waits: true,
+    };
+    for command in [
+        Command::Acquire {
+            id: id(0),
+            name: name("job"),
+            options,
+        },
+        Command::Retain {
+            id: id(1),
+            acquired: Seq(0),
+            retention: Retention::new(Lease::MIN).expect("a retention"),
+        },
+    ] {
+        machine.apply(&command, ServerId::A);
+    }
+    let changes: [fn(&mut Chunk); 3] = [
+        |chunk| chunk.entries.push(chunk.entries[0].clone()),
+        |chunk| chunk.retained.push(chunk.retained[0].clone()),
+        |chunk| chunk.entries.clear(),
+    ];
+    for change in changes {
+        let mut chunk = machine.snapshot().next_chunk(SMALL).expect("a chunk");
+        change(&mut chunk);
+        assert_eq!(
+            SnapshotReceiver::new().add(chunk),
+            Err(SnapshotError::Malformed)
+        );
+    }
 }

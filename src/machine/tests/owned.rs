@@ -3,6 +3,7 @@
 mod attributes;
 mod listing;
 mod notifications;
+mod replicas;
 
 use super::*;
 use crate::config::{LOCKS_LISTED, MAX_BROKEN};
