@@ -131,3 +131,21 @@ const fn after(position: Position) -> Position {
     let index = position.index + 1;
     Position { index, ..position }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::machine::Touched;
+    use crate::types::{LockName, ServerId};
+
+    #[test]
+    fn a_journal_frees_the_memory_of_the_updates_that_it_drops() {
+        let machine = Machine::default();
+        let name = LockName::new("job").expect("a good name");
+        let update = machine.update(name.clone(), Touched::Unowned).frozen();
+        let mut journal = Journal::new(&machine, View::first(ServerId::A), &Scope::Holders(name));
+        (0..100).for_each(|op| journal.push(OpNumber(op), update.clone()));
+        (0..98).for_each(|_| journal.drop_oldest());
+        assert!(journal.records.capacity() < 12);
+    }
+}

@@ -462,3 +462,43 @@ fn an_identity_has_no_more_sessions_and_locks_than_its_quotas() {
     engine.run(at(1), &unlock).expect("it is held");
     assert_eq!(refused(engine.plan(at(1), &third)), None);
 }
+
+#[test]
+fn a_session_without_a_lease_leaves_nothing_behind_when_it_is_closed_or_expires() {
+    let (mut engine, leased) = Engine::new();
+    let client = client();
+    let terms = None;
+    let open = Request::OpenSession { client, terms };
+    let idle = engine.leader.last_seen.clone();
+    engine.run(at(0), &open).expect("opened");
+    let unleased = SessionId(engine.machine.op().0);
+    for session in leased.into_iter().chain([unleased]) {
+        let close = Request::CloseSession { client, session };
+        engine.run(at(0), &close).expect("closed");
+    }
+    assert_eq!(engine.leader.last_seen, idle);
+
+    engine.run(at(0), &open).expect("opened");
+    assert_eq!(engine.expire(Now(TIME_TO_LIVE)).len(), 1);
+    assert_eq!(engine.expire(Now(TIME_TO_LIVE * 2)), []);
+}
+
+#[test]
+fn a_retention_keeps_its_timer_while_a_renewal_is_in_flight_that_is_then_rejected() {
+    let (mut engine, [session, _]) = Engine::new();
+    let token = engine.retain_new(session);
+    let renewal = Request::Retain {
+        id: engine.call_id(session),
+        acquired: Seq(0),
+        retention: Retention::new(LEASE).expect("a retention"),
+    };
+    let renewal = engine.propose(at(1), &renewal);
+    assert_eq!(engine.expire(at(9)), []);
+    engine.leader.restart(at(9), &engine.machine, &renewal);
+    let left = Retention::ZERO;
+    assert!(
+        engine
+            .expire(at(10))
+            .contains(&Command::Elapse { token, left })
+    );
+}

@@ -293,6 +293,14 @@ mod tests {
 
     use super::*;
 
+    impl<T> Watches<T> {
+        /// Asserts that no table has an entry, except `records`, which has a limit of its own.
+        pub(in crate::engine::leader) fn assert_idle(&self) {
+            assert!(self.feeds.is_empty() && self.by_prefix.is_empty() && self.woken.is_empty());
+            assert_eq!((self.next_due(), self.watch_bytes), (None, 0));
+        }
+    }
+
     proptest! {
         #[test]
         fn the_index_finds_exactly_the_prefixes_of_a_name(

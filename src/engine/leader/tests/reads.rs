@@ -1,6 +1,7 @@
 //! The reads that need no read access.
 
 use super::*;
+use crate::service::{Cursor, Mirror, Scope};
 
 fn read(engine: &mut Engine, request: &Request) -> Result<Answer, Refusal> {
     match engine.plan(at(0), request) {
@@ -54,4 +55,28 @@ fn a_session_learns_the_names_of_its_own_entries_only() {
         let name = has_entry.then(|| "job".parse().expect("a good name"));
         assert_eq!(read(&mut engine, &request), Ok(Answer::Name(name)));
     }
+}
+
+#[test]
+fn a_listing_and_a_scan_show_how_much_of_a_retention_is_left() {
+    let (mut engine, [session, _]) = Engine::new();
+    engine.retain_new(session);
+    let left = Some(Duration::from_secs(9));
+    let list = Request::List {
+        prefix: String::new(),
+        from: Cursor::default(),
+        visible: None,
+    };
+    let Plan::Read(Ok(Answer::Page(page))) = engine.plan(at(1), &list) else {
+        panic!("no page");
+    };
+    assert_eq!(page.locks[0].entries[0].retained_for, left);
+
+    let mirror = Mirror::new(Scope::Holders(page.locks[0].name.clone()));
+    let scan = mirror.request(Duration::ZERO);
+    let Plan::Read(Ok(Answer::Updates(updates))) = engine.plan(at(1), &scan) else {
+        panic!("no updates");
+    };
+    let holder = updates.page[0].state.entry().expect("it is held");
+    assert_eq!(holder.retained_for, left);
 }

@@ -280,3 +280,66 @@ fn a_waiter_of_the_gateway_is_timed_by_a_new_leader_and_not_during_a_pause() {
     waiter.engine.leader.discount_pause(Duration::from_secs(2));
     assert_eq!(waiter.release().map(|it| it.0), Some(19));
 }
+
+#[test]
+fn a_waiter_of_the_gateway_is_not_timed_during_an_outage() {
+    let outages: [fn(&mut Leader<()>); 2] = [
+        |leader| leader.renew_all(at(7)),
+        |leader| leader.discount_outage(Duration::from_secs(7), at(7)),
+    ];
+    for outage in outages {
+        let mut waiter = Waiter::of_gateway();
+        outage(&mut waiter.engine.leader);
+        assert_eq!(waiter.release().map(|it| it.0), Some(17));
+    }
+}
+
+#[test]
+fn a_rejected_release_of_a_silent_waiter_is_proposed_again() {
+    let mut waiter = Waiter::of_gateway();
+    let (due, rejected) = waiter.release().expect("it is silent");
+    let engine = &mut waiter.engine;
+    engine.leader.restart(at(due), &engine.machine, &rejected);
+    assert_eq!(waiter.release().map(|it| it.0), Some(due + 1));
+}
+
+#[test]
+fn a_silent_waiter_of_the_gateway_keeps_the_notice_of_a_break() {
+    let mut waiter = Waiter::of_gateway();
+    waiter.grant(at(5));
+    let engine = &mut waiter.engine;
+    let breaker = engine.open();
+    let request = Request::Break {
+        id: engine.call_id(breaker),
+        name: "job".parse().expect("a good name"),
+        token: grant(&engine.machine, &waiter.id, waiter.id.seq).expect("it is granted"),
+        reason: String::new(),
+        address: None,
+    };
+    assert_eq!(engine.run(at(5), &request), Ok(Answer::Call(true)));
+    assert_eq!(waiter.release(), None);
+}
+
+#[test]
+fn a_closed_session_of_the_gateway_leaves_no_timer() {
+    let Waiter { mut engine, id, .. } = Waiter::of_gateway();
+    let close = Request::CloseSession {
+        client: id.client,
+        session: id.session,
+    };
+    engine.run(at(1), &close).expect("closed");
+    assert_eq!(engine.leader.waits, Leases::default());
+}
+
+#[test]
+fn the_long_poll_of_a_waiter_is_timed_by_its_whole_lease() {
+    let Waiter { mut engine, id, .. } = Waiter::new();
+    let poll = Request::LongPoll {
+        client: id.client,
+        session: id.session,
+        since: Revision(0),
+        view: view(),
+    };
+    let plan = engine.plan(at(1), &poll);
+    assert!(matches!(plan, Plan::Park(_, lease) if lease.duration() == HOUR));
+}

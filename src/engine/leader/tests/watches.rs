@@ -467,3 +467,20 @@ fn a_cursor_of_another_history_or_of_the_future_begins_a_scan() {
         assert!(matches!(plan, Plan::Read(Ok(Answer::Updates(it))) if it.is_reset));
     }
 }
+
+#[test]
+fn a_scope_lingers_from_its_last_request_and_then_leaves_nothing_behind() {
+    let mut world = World::new(prefix("a"));
+    world.events();
+    world.flicker("a", 1);
+    world.read().expect("it is woken");
+    let engine = &mut world.engine;
+    assert_eq!(engine.leader.pop_woken_watch(&engine.machine), None);
+    for now in [at(1), at(2)] {
+        engine.plan(now, &world.mirror.request(Duration::ZERO));
+        assert_eq!(engine.leader.next_hold_end(), Some(now.after(LINGER)));
+    }
+    let end = at(2).after(LINGER);
+    assert_eq!(engine.leader.pop_due_watch(end, &engine.machine), None);
+    engine.leader.watches.assert_idle();
+}

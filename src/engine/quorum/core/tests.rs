@@ -5,6 +5,7 @@ mod election;
 mod expiry;
 mod explore;
 mod linger;
+mod waiting;
 mod withdrawal;
 mod world;
 

@@ -4,10 +4,10 @@ use std::num::NonZeroU32;
 
 use super::world::{id, settings};
 use super::*;
-use crate::config::Quotas;
+use crate::config::{MAX_PAYLOAD_BYTES, Quotas};
 use crate::engine::quorum::entry::Membership;
 use crate::service::{AcquireAttributes, Outdated, Quota, Versions};
-use crate::types::{ClientId, IdentityHash, LockValue, MemberId};
+use crate::types::{ClientId, IdentityHash, LockValue, MemberId, Retention, Seq, Token};
 
 #[test]
 fn a_member_leads_from_its_first_entry_until_it_is_deposed() {
@@ -271,4 +271,67 @@ fn a_member_remembers_its_last_1024_states() {
     let ops: Vec<_> = ops.collect();
     let differs = |op| digests.compare((op, Digest(1))).is_err();
     assert_eq!((differs(ops[0]), differs(ops[1])), (false, true));
+}
+
+#[test]
+fn a_member_that_discards_its_state_keeps_neither_locks_nor_digests() {
+    let mut world = holding_x();
+    let core = world.core(B);
+    core.discard(&mut Vec::new());
+    assert_eq!(core.machine(), &Machine::default());
+    assert_eq!(core.digests, RecentDigests::default());
+}
+
+#[test]
+fn a_grant_is_dated_by_a_clock_that_was_just_set_back() {
+    let mut world = World::begun_by(A);
+    for (seq, time, lock) in [(1, 100, "x"), (2, 50, "y")] {
+        world.core(A).set_wall_clock(UnixTime(time));
+        world.acquire(A, seq, lock);
+        world.settle();
+        let shown = world.core(B).machine().show(&name(lock));
+        assert_eq!(shown.entries[0].since, Some(UnixTime(time)));
+    }
+}
+
+#[test]
+fn a_handover_waits_for_its_last_batch_although_the_clock_is_set_back() {
+    let mut world = World::begun_by(A);
+    world.core(A).set_wall_clock(UnixTime(100));
+    let (session, seq) = world.open_leased(A, LEASE);
+    world.acquire_as(A, session, seq, "x");
+    let retain = Request::Retain {
+        id: id(session, seq + 1),
+        acquired: Seq(seq),
+        retention: Retention::new(LEASE).expect("a retention"),
+    };
+    world.request(A, retain);
+    world.settle();
+
+    // The clock and these commands fill a batch, so the retention is alone in the next.
+    let above = Token(1);
+    let bytes = Command::RaiseTokens { above }.max_encoded_bytes();
+    for _ in 1..MAX_PAYLOAD_BYTES / bytes {
+        world.request_unflushed(A, Request::RaiseTokens { above });
+    }
+    world.core(A).set_wall_clock(UnixTime(50));
+    world.checkpoint(A);
+    assert_eq!(world.uncommitted(), 2);
+    world.commit_first();
+    assert!(world.is_checkpointing(A));
+    world.commit();
+    assert!(!world.is_checkpointing(A));
+}
+
+#[test]
+fn the_leader_warns_when_a_batch_brings_it_near_a_limit() {
+    let mut world = World::begun_by(A);
+    world.limit_locks(1);
+    world.lock(A, 1, "x");
+    world.settle();
+    let warning = LeaderEvent::NearLimit {
+        resource: Resource::Locks,
+        percent: 100,
+    };
+    assert_eq!(world.reports, [warning]);
 }

@@ -164,3 +164,43 @@ fn a_withdrawal_that_waits_for_a_batch_is_refused_if_that_is_rejected_or_its_lea
         assert_eq!(world.answer(withdrawal), Some(Err(Refusal::NotReady)));
     }
 }
+
+#[test]
+fn a_withdrawal_does_not_wait_for_a_release_that_was_rejected_or_had_no_effect() {
+    let fates: [fn(&mut World); 2] = [|world| world.reject_last(A), World::commit];
+    for fate in fates {
+        let world = &mut World::begun_by(A);
+        let [holder, next] = [(); 2].map(|()| join(world, LockMode::Exclusive, LEASE));
+        let retain = Request::Retain {
+            id: id(holder, 2),
+            acquired: Seq(1),
+            retention: Retention::new(LEASE).expect("a retention"),
+        };
+        world.request(A, retain);
+        world.settle();
+        release(world, holder);
+        withdraw(world, next);
+        fate(world);
+        let again = withdraw(world, next);
+        world.settle();
+        assert_eq!(world.answer(again), STAYS);
+    }
+}
+
+#[test]
+fn a_withdrawal_does_not_wait_for_a_release_that_cannot_grant_it_the_lock() {
+    for is_unowned in [false, true] {
+        let world = &mut World::begun_by(A);
+        if is_unowned {
+            world.lock(A, 1, "x");
+        } else {
+            world.acquire(A, 1, "x");
+        }
+        let [ahead, own] = [(); 2].map(|()| join(world, LockMode::Exclusive, LEASE));
+        release(world, ahead);
+        let withdrawal = withdraw(world, own);
+        assert_eq!(world.confirmations(A), 1);
+        world.confirm(A);
+        assert_eq!(world.answer(withdrawal), STAYS);
+    }
+}
