@@ -4,6 +4,7 @@ mod connectivity;
 mod cut;
 mod edges;
 mod explore;
+mod invariants;
 mod limits;
 mod mute;
 mod obstacles;

@@ -1,26 +1,34 @@
 //! How a single server handles unexpected messages, limits and boundaries. The traces and the
 //! exploration mostly take other paths around these cases.
 
+mod alone;
+mod leader;
+mod probes;
 mod relays;
 mod replication;
+mod streams;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::super::primary::ReplicationMode;
+use super::super::primary::{Primary, ReplicationMode};
 use super::super::replication_queue::ReplicationQueue;
 use super::super::{Core, Role};
-use super::world::{Caller, Client, Envelope, Message, PEER_TIMEOUT, World};
+use super::invariants::step;
+use super::sessions::TestSession;
+use super::unplugged::is_probe;
+use super::world::{Caller, Client, Envelope, Message, PEER_TIMEOUT, World, name};
 use super::{A, B};
 use crate::config::{Limits, MAX_BATCH_COMMANDS, MAX_UNACKED_COMMANDS, MIN_MEMORY};
 use crate::engine::leader::LeaderEvent;
 use crate::engine::pair::core::{
-    Effect, Event, InStream, Input, Now, OutStream, ProbeResult, RelayId, Suspicion, Via,
+    Effect, Event, FailureCause, InStream, Input, Now, OutStream, ProbeResult, RelayId, Suspicion,
+    Via,
 };
-use crate::engine::pair::protocol::PeerState;
 use crate::engine::pair::protocol::{Frame, FrameAnswer, StreamPurpose};
+use crate::engine::pair::protocol::{PeerInfo, PeerState};
 use crate::machine::Command;
-use crate::service::{Answer, Refusal, Request, Resource, RoleName};
+use crate::service::{Answer, Obstacle, Refusal, Request, Resource, RoleName};
 use crate::types::{ClientId, OpNumber, ServerId, SessionId, View};
 
 /// The effects that an input would have now. The world stays unchanged.
@@ -28,10 +36,28 @@ fn effects_of(world: &World, server: ServerId, input: Input<Caller>) -> Vec<Effe
     step(&mut world.core(server).clone(), world.now, input)
 }
 
-fn step(core: &mut Core<Caller>, now: Duration, input: Input<Caller>) -> Vec<Effect<Caller>> {
-    let mut effects = Vec::new();
-    core.step(Now(now), input, &mut effects);
-    effects
+/// Ends a fresh probe of `server` with `result`. The effects are not carried out.
+fn end_probe(world: &mut World, server: ServerId, result: ProbeResult) -> Vec<Effect<Caller>> {
+    let now = world.now;
+    let core = world.core_mut(server);
+    let probe = core.detector.begin_probe(Now(now));
+    step(core, now, Input::Probed { probe, result })
+}
+
+fn probe_by(prober: PeerInfo) -> Input<Caller> {
+    let stream = InStream(u64::MAX);
+    Input::Probe { stream, prober }
+}
+
+fn sends_probe(effects: &[Effect<Caller>]) -> bool {
+    effects.iter().any(|it| matches!(it, Effect::Probe { .. }))
+}
+
+fn primary(core: &mut Core<Caller>) -> &mut Primary<Caller> {
+    match &mut core.role {
+        Role::Primary(primary) => primary,
+        _ => panic!("no primary"),
+    }
 }
 
 fn has(effects: &[Effect<Caller>], wanted: &Event) -> bool {

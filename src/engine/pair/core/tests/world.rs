@@ -9,6 +9,7 @@ use std::time::Duration;
 
 pub(super) use self::clients::{Client, name};
 
+use super::invariants;
 use crate::config::{Limits, Timing};
 use crate::engine::Arrival;
 use crate::engine::pair::core::{
@@ -272,13 +273,12 @@ impl World {
         let host = &mut self.hosts[server.index()];
         let Some(core) = &mut host.core else { return };
         let only_ticks = matches!(input, Input::Wake) && now < core.next_timeout();
-        let mut effects = Vec::new();
-        core.step(now, input, &mut effects);
+        let mut effects = invariants::step(core, self.now, input);
         assert!(
             !only_ticks || effects.iter().all(leaves_the_peer_alone),
             "the driver reads what has arrived only before a verdict is due: {effects:?}"
         );
-        core.flush(now, &mut effects);
+        effects.extend(invariants::flush(core, self.now));
         for effect in effects {
             self.perform(server, effect, pending);
         }

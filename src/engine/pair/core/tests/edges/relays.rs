@@ -79,3 +79,23 @@ fn a_relay_whose_connection_broke_is_sent_again_when_the_primary_has_answered() 
         []
     );
 }
+
+#[test]
+fn a_failed_relay_is_sent_again_once_and_a_later_refusal_leaves_its_outcome_unknown() {
+    let mut world = World::new().whole();
+    let token = world.ask(B, open_request());
+    let (relay, _) = world.core(B).relays.callers().next().expect("a relay");
+    let result = None;
+    world.input(B, Input::Relayed { relay, result });
+    let alive = ProbeResult::Answered(world.core(A).peer_info());
+    let request = open_request();
+    assert_eq!(
+        end_probe(&mut world, B, alive),
+        [Effect::Relay { relay, request }]
+    );
+    assert_eq!(end_probe(&mut world, B, alive), []);
+
+    let result = Some(Err(Refusal::Overloaded(Resource::Calls)));
+    world.input(B, Input::Relayed { relay, result });
+    assert_eq!(world.reply_to(token), Some(Err(Refusal::Interrupted)));
+}
