@@ -128,7 +128,7 @@ async fn callers(kit: &impl Kit, limit: Duration, calls: &[Call]) -> Vec<Caller>
                     label: format!("{call:?}-{list}-{ending}"),
                     clerk: builder.connect_lazily().expect("valid options"),
                     call,
-                    ticket: ticket.clone(),
+                    ticket,
                     drops_after,
                 });
             }

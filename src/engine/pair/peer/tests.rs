@@ -76,7 +76,7 @@ struct Path {
     small: Option<u64>,
 }
 
-async fn handshake(millis: Option<u64>) -> io::Result<Stream> {
+fn handshake(millis: Option<u64>) -> io::Result<Stream> {
     let delay = Duration::from_millis(millis.ok_or(io::ErrorKind::ConnectionReset)?);
     let (near, far) = duplex(MAX_FRAME_BYTES);
     tokio::spawn(async move {
@@ -91,11 +91,11 @@ async fn handshake(millis: Option<u64>) -> io::Result<Stream> {
 
 impl Network for Path {
     fn connect<'a>(&'a self, _: &'a Addr) -> BoxFuture<'a, io::Result<Stream>> {
-        handshake(self.usual).boxed()
+        async { handshake(self.usual) }.boxed()
     }
 
     fn connect_in_small_segments<'a>(&'a self, _: &'a Addr) -> BoxFuture<'a, io::Result<Stream>> {
-        handshake(self.small).boxed()
+        async { handshake(self.small) }.boxed()
     }
 
     fn listen<'a>(&'a self, _: &'a Addr) -> BoxFuture<'a, io::Result<Listener>> {
