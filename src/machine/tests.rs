@@ -10,7 +10,7 @@ use std::sync::Arc;
 use super::*;
 use crate::config::CALL_WINDOW;
 use crate::service::{AcquireOptions, Acquired, Change, Notifications, SessionTerms};
-use crate::types::{ClientId, Lease, Seq, SessionId, Token};
+use crate::types::{ClientAddress, ClientId, Lease, Seq, SessionId, Token};
 
 pub(super) const ALICE: ClientId = ClientId::from_u128(1);
 pub(super) const BOB: ClientId = ClientId::from_u128(2);
@@ -318,4 +318,18 @@ fn the_reckoned_size_of_a_command_is_an_upper_bound() {
     let command = call(caller.id, Verb::Lock, &longest);
     let bytes = postcard::to_stdvec(&command).expect("it encodes");
     assert!(bytes.len() <= command.max_encoded_bytes());
+}
+
+#[test]
+fn a_name_counts_with_a_quarter_more_than_its_length() {
+    let bytes = |length| footprint::of_name(&name(&"x".repeat(length)));
+    assert_eq!(bytes(800) - bytes(400), 500);
+}
+
+#[test]
+fn the_reckoned_size_of_the_note_of_a_break_is_an_upper_bound() {
+    let address = ClientAddress::new(&"x".repeat(ClientAddress::MAX_BYTES));
+    let note = BreakNote::new(&"x".repeat(2_000), Some(address));
+    let bytes = postcard::to_stdvec(&note).expect("it encodes").len();
+    assert!(bytes <= note.max_encoded_bytes(), "{bytes}");
 }

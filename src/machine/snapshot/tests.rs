@@ -321,6 +321,11 @@ fn sessions_with_the_longest_numbers_are_cut_to_fit() {
         machine.apply(&Command::Call { id, verb, name }, ServerId::A);
     }
     assert!(chunks(machine.snapshot(), MAX_PAYLOAD_BYTES).len() > 1);
+    let first = machine.snapshot().next_chunk(SMALL).expect("a chunk");
+    let reckoned = first.sessions.iter().map(|(id, session)| {
+        postcard::to_stdvec(id).expect("it encodes").len() + session.encoded_bytes()
+    });
+    assert!(HEADER_BYTES + reckoned.sum::<usize>() <= SMALL);
     assert_eq!(machine.snapshot().op(), machine.op());
     assert_eq!(received(machine.snapshot()), machine);
 }

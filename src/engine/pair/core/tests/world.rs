@@ -571,6 +571,7 @@ impl World {
     pub(super) fn run_but(&mut self, span: Duration, held: impl Fn(&Envelope) -> bool) {
         let end = self.now + span;
         self.run_to_rest_but(&held);
+        let mut wakes_at_once = 0;
         loop {
             let due = ServerId::BOTH
                 .into_iter()
@@ -586,6 +587,11 @@ impl World {
                 self.now = end;
                 return;
             };
+            if wake.0 > self.now {
+                wakes_at_once = 0;
+            }
+            wakes_at_once += 1;
+            assert!(wakes_at_once < 1_000, "{server} wakes without end");
             self.now = self.now.max(wake.0);
             self.input(server, Input::Wake);
             self.run_to_rest_but(&held);
