@@ -145,11 +145,11 @@ mutants BASE="origin/main":
 mutants-pure SHARD="0/1":
     cargo mutants --shard {{ SHARD }}
 
-# Explore every state of a pair in these SCOPES of `explore/scope.rs`
-explore +SCOPES:
-    EXPLORE="{{ SCOPES }}" cargo test --locked --release --package lockservice --lib explore -- --include-ignored --nocapture
+# Explore the scopes that a release needs, or these SCOPES of `explore/scope.rs`
+explore *SCOPES="release quorum":
+    EXPLORE="{{ SCOPES }}" scripts/optimized-unit-tests explore --include-ignored --nocapture
 
-# Apply the patches in tests/mutants one by one, and check that exploration or simulation fails
+# Show that the check of each patch in tests/mutants passes without the patch, and fails with it
 refute *NAMES:
     tests/mutants/refute {{ NAMES }}
 

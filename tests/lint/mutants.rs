@@ -4,6 +4,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+const SCOPES: &str = "src/engine/pair/core/tests/explore/scope.rs";
+
 fn read(path: impl AsRef<Path>) -> String {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let path = root.join(path);
@@ -61,7 +63,7 @@ fn every_mutant_fits_the_source() {
 
 #[test]
 fn every_mutant_names_what_refutes_it() {
-    let scopes = read("src/engine/pair/core/tests/explore/scope.rs");
+    let scopes = read(SCOPES);
     for path in patches() {
         let patch = read(&path);
         let named = |what| patch.lines().find_map(|line| line.strip_prefix(what));
@@ -78,6 +80,18 @@ fn every_mutant_names_what_refutes_it() {
             }
             _ => panic!("{} must name a scope, seeds or a command", path.display()),
         }
+    }
+}
+
+#[test]
+fn every_scope_that_is_left_to_a_patch_has_one() {
+    let patches: String = patches().iter().map(read).collect();
+    for scope in read(SCOPES).split("name: \"").skip(1) {
+        let (name, fields) = scope.split_once('"').expect("the end of the name");
+        assert!(
+            !fields.contains("Level::Patch") || patches.contains(&format!("\nScope: {name}\n")),
+            "no patch names the scope `{name}`, so nothing runs it: change its level, or delete it"
+        );
     }
 }
 

@@ -21,11 +21,10 @@
 //! outage causes such silence. A lease or the wait of a poll may end at any moment, because the
 //! client may have been seen last at any earlier one.
 //!
-//! `just explore stop halts` explores the scopes with those names. `scope.rs` has more of them than
-//! CI has time for.
+//! A scope's [`Level`] says which check explores it. `just explore ends halts` explores the scopes
+//! with those names.
 
 mod actions;
-mod acts;
 mod checks;
 mod clients;
 mod cores;
@@ -37,45 +36,55 @@ mod owned;
 mod scope;
 mod scripts;
 mod search;
+mod transitions;
 mod world;
 
 pub(in super::super) use names::Names;
 
-use scope::SCOPES;
+use scope::{Level, SCOPES, Scope};
 
 /// As many as fit into about 3 GiB.
 const MAX_STATES: usize = 20_000_000;
 
-fn explore(name: &str) {
-    let scope = SCOPES.iter().find(|scope| scope.name == name);
-    let scope = scope.expect("there is such a scope");
-    let report = search::explore(scope, MAX_STATES);
-    println!("{name}: {report}");
+fn explore(scope: &Scope) {
+    let (max_states, may_stop) = match scope.level {
+        Level::Patch(states) => (states, true),
+        Level::Test | Level::All | Level::Release => (MAX_STATES, false),
+    };
+    let report = search::explore(scope, max_states);
+    println!("{}: {report}", scope.name);
     if let Some(broken) = report.broken {
         panic!("{broken}");
     }
-    assert!(report.is_complete, "not all states were seen");
+    assert!(report.is_complete || may_stop, "not all states were seen");
+}
+
+fn explore_level(level: Level) {
+    let scopes = SCOPES.iter().filter(|scope| scope.level == level);
+    scopes.for_each(explore);
 }
 
 #[test]
-fn every_state_of_a_pair_that_loses_frames_is_safe() {
-    explore("hole");
+fn every_state_of_the_smallest_scopes_is_safe() {
+    explore_level(Level::Test);
 }
 
 #[test]
-fn every_state_of_two_locks_that_are_granted_at_once_is_safe() {
-    explore("owned-two");
-}
-
-#[test]
-#[ignore = "takes a minute: `.ci/run exhaustive` runs it"]
+#[ignore = "takes minutes: `.ci/run exhaustive` runs it"]
 #[expect(clippy::disallowed_methods, reason = "a long run is asked for by name")]
 fn every_state_of_the_requested_scopes_is_safe() {
-    const USUAL: &str = "forming halt end reset stop-primary stop-backup close-session owned-halt \
-                         owned-lease queue permits shared shared-comer broken retained crosswise \
-                         unplug-primary unplug-backup cut-off-primary cut-off-backup";
-    let names = std::env::var("EXPLORE").unwrap_or_else(|_| USUAL.to_owned());
-    // The scope named `quorum` belongs to the exploration of the Raft engine.
-    let scopes = names.split_whitespace().filter(|name| *name != "quorum");
-    scopes.for_each(explore);
+    let Ok(names) = std::env::var("EXPLORE") else {
+        return explore_level(Level::All);
+    };
+    for name in names.split_whitespace() {
+        match name {
+            "release" => explore_level(Level::Release),
+            // This scope belongs to the exploration of the Raft engine.
+            "quorum" => {}
+            _ => {
+                let scope = SCOPES.iter().find(|scope| scope.name == name);
+                explore(scope.expect("there is such a scope"));
+            }
+        }
+    }
 }

@@ -2,12 +2,12 @@
 
 use std::rc::Rc;
 
-use super::acts::Context;
 use super::checks::{self, Violation};
 use super::clients::{self, slot_of};
 use super::cores::{Attempt, Caller, Drive, Inspect as _, Late, Moved, NamedEffect};
 use super::names::MINIMUM;
 use super::network::{Conn, Flight, Message, PeerRequest};
+use super::transitions::Context;
 use super::world::World;
 use crate::engine::pair::core::{
     Event, FailureCause, FrameNumber, InStream, Input, ProbeResult, StepDownReason,

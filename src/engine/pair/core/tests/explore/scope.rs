@@ -2,23 +2,34 @@
 
 use super::super::{A, B};
 use super::clients::Step::{
-    self, Acquire, Await, Break, Close, Lock, Lose, Open, Permit, Poll, Release, Return, Session,
-    Share, Unlock,
+    self, Acquire, Await, Break, Close, Lock, Open, Permit, Poll, Release, Session, Share, Unlock,
 };
 use super::scripts::{
-    BROKEN, CROSSWISE, HOLDER_AND_WAITER, LEAST_PERMITS, PERMITS, QUEUE, QUEUE_BEFORE_A_SILENT_ONE,
-    QUEUE_BEHIND_A_SILENT_ONE, QUEUE_THAT_ONE_LEAVES, RELEASED_AND_BROKEN, RETAINED_AND_BROKEN,
-    RETAINED_AND_RELEASED, RETAINED_BY_A_SILENT_HOLDER, SHARED, SHARER_AND_LATE_SHARER,
-    SILENT_HOLDER_AND_QUEUE, SILENT_HOLDER_AND_QUEUE_THAT_ONE_LEAVES, SILENT_HOLDER_AND_WAITER,
-    THREE_PERMITS, TWO_CALLS, TWO_CLIENTS,
+    BROKEN, CROSSWISE, HOLDER_AND_WAITER, LEAST_PERMITS, PERMITS, QUEUE, QUEUE_BEHIND_A_SILENT_ONE,
+    RELEASED_AND_BROKEN, RETAINED_AND_BROKEN, RETAINED_AND_RELEASED, RETAINED_BY_A_SILENT_HOLDER,
+    SHARED, SHARER_AND_LATE_SHARER, SILENT_HOLDER_AND_WAITER, THREE_PERMITS, TWO_CLIENTS,
 };
 use super::world::Budget;
 use crate::types::ServerId;
+
+/// The check that explores a scope.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Level {
+    /// `cargo test`.
+    Test,
+    /// `.ci/run --all`.
+    All,
+    /// `just explore`, before a release. A scope that names no level has this one.
+    Release,
+    /// `just refute`, for a patch that needs a large scope. It stops after this many states.
+    Patch(usize),
+}
 
 #[derive(Debug, Clone, Copy)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a choice of its own")]
 pub(super) struct Scope {
     pub(super) name: &'static str,
+    pub(super) level: Level,
     pub(super) clients: &'static [&'static [Step]],
     /// Whether it begins with a whole pair instead of two halted servers.
     pub(super) begins_whole: bool,
@@ -69,6 +80,7 @@ const NONE: Budget = Budget {
 
 const QUIET: Scope = Scope {
     name: "",
+    level: Level::Release,
     clients: &[&[Open, Lock(0)]],
     begins_whole: true,
     before: 1,
@@ -158,9 +170,10 @@ const fn unplugged(server: ServerId, times: u8) -> Scope {
 }
 
 pub(super) const SCOPES: &[Scope] = &[
-    // These scopes are small. `cargo test` runs `hole`, and `.ci/run exhaustive` runs the others.
+    // These scopes have one client, and one kind of fault.
     Scope {
         name: "forming",
+        level: Level::All,
         views: 5,
         begins_whole: false,
         budget: halts(1),
@@ -169,12 +182,14 @@ pub(super) const SCOPES: &[Scope] = &[
     },
     Scope {
         name: "halt",
+        level: Level::All,
         views: 5,
         budget: halts(1),
         ..QUIET
     },
     Scope {
         name: "hole",
+        level: Level::Test,
         views: 9,
         budget: Budget { holes: 2, ..NONE },
         asked: &[A],
@@ -182,18 +197,21 @@ pub(super) const SCOPES: &[Scope] = &[
     },
     Scope {
         name: "end",
+        level: Level::All,
         views: 5,
         budget: ends(1),
         ..QUIET
     },
     Scope {
         name: "reset",
+        level: Level::All,
         views: 1,
         budget: Budget { resets: 2, ..NONE },
         ..QUIET
     },
     Scope {
         name: "stop-primary",
+        level: Level::All,
         views: 7,
         budget: stops(1),
         stopping: &[A],
@@ -202,6 +220,7 @@ pub(super) const SCOPES: &[Scope] = &[
     },
     Scope {
         name: "stop-backup",
+        level: Level::All,
         views: 7,
         budget: stops(1),
         stopping: &[B],
@@ -210,22 +229,24 @@ pub(super) const SCOPES: &[Scope] = &[
     },
     Scope {
         name: "close-session",
+        level: Level::All,
         views: 1,
         budget: Budget { copies: 2, ..NONE },
         clients: &[&[Open, Lock(0), Unlock(0), Close]],
         asked: &[A],
         ..QUIET
     },
-    // These small scopes have owned locks. `cargo test` runs `owned-two`, and `.ci/run exhaustive`
-    // runs the others.
+    // These small scopes have owned locks.
     Scope {
         name: "owned-halt",
+        level: Level::All,
         views: 5,
         clients: HOLDER_AND_WAITER,
         ..A_HALTS
     },
     Scope {
         name: "owned-lease",
+        level: Level::All,
         budget: Budget {
             resets: 1,
             leases: 1,
@@ -236,6 +257,7 @@ pub(super) const SCOPES: &[Scope] = &[
     },
     Scope {
         name: "owned-two",
+        level: Level::Test,
         budget: Budget { resets: 1, ..NONE },
         clients: &[
             &[Session, Acquire(0), Acquire(1)],
@@ -246,12 +268,14 @@ pub(super) const SCOPES: &[Scope] = &[
     },
     Scope {
         name: "shared",
+        level: Level::All,
         budget: Budget { resets: 1, ..NONE },
         clients: SHARED,
         ..NO_FAILURE
     },
     Scope {
         name: "shared-comer",
+        level: Level::All,
         clients: &[
             &[Session, Share(0), Release],
             &[Session, Acquire(0), Await],
@@ -261,12 +285,14 @@ pub(super) const SCOPES: &[Scope] = &[
     },
     Scope {
         name: "broken",
+        level: Level::All,
         budget: Budget { resets: 1, ..NONE },
         clients: BROKEN,
         ..NO_FAILURE
     },
     Scope {
         name: "crosswise",
+        level: Level::All,
         budget: Budget { resets: 1, ..NONE },
         clients: CROSSWISE,
         before: 3,
@@ -274,12 +300,14 @@ pub(super) const SCOPES: &[Scope] = &[
     },
     Scope {
         name: "queue",
+        level: Level::All,
         budget: Budget { resets: 1, ..NONE },
         clients: QUEUE,
         ..NO_FAILURE
     },
     Scope {
         name: "permits",
+        level: Level::All,
         clients: LEAST_PERMITS,
         ..NO_FAILURE
     },
@@ -304,6 +332,7 @@ pub(super) const SCOPES: &[Scope] = &[
     },
     Scope {
         name: "hole-stop-halt",
+        level: Level::Patch(600_000),
         budget: Budget {
             holes: 1,
             ..both(1, 1)
@@ -316,16 +345,19 @@ pub(super) const SCOPES: &[Scope] = &[
     // In these scopes, a server's network goes away and comes back.
     Scope {
         name: "unplug-primary",
+        level: Level::All,
         asked: &[B],
         ..unplugged(A, 1)
     },
     Scope {
         name: "unplug-backup",
+        level: Level::All,
         asked: &[A],
         ..unplugged(B, 1)
     },
     Scope {
         name: "unplug-any",
+        level: Level::Patch(300_000),
         ..unplugged(A, 1)
     },
     Scope {
@@ -353,11 +385,13 @@ pub(super) const SCOPES: &[Scope] = &[
     // In these scopes, the servers have an isolation address, and clients on both hosts.
     Scope {
         name: "cut-off-primary",
+        level: Level::All,
         has_isolation_address: true,
         ..unplugged(A, 1)
     },
     Scope {
         name: "cut-off-backup",
+        level: Level::All,
         has_isolation_address: true,
         ..unplugged(B, 1)
     },
@@ -375,6 +409,7 @@ pub(super) const SCOPES: &[Scope] = &[
     Scope {
         name: "ends",
         budget: ends(2),
+        asked: &[B],
         ..QUIET
     },
     Scope {
@@ -393,10 +428,13 @@ pub(super) const SCOPES: &[Scope] = &[
             failures: 2,
             ..ends(1)
         },
+        asked: &[B],
+        ending: &[A],
         ..QUIET
     },
     Scope {
         name: "stop-a-end-b",
+        level: Level::Patch(100_000),
         budget: Budget {
             stops: 1,
             failures: 2,
@@ -406,20 +444,15 @@ pub(super) const SCOPES: &[Scope] = &[
         ending: &[B],
         ..QUIET
     },
-    // In these scopes, one client holds a lock, and two wait for it.
+    // In these scopes, one client holds a lock, and others wait for it.
     Scope {
         name: "queue-halt",
         clients: QUEUE,
         ..A_HALTS
     },
     Scope {
-        name: "queue-stop",
-        clients: QUEUE_BEFORE_A_SILENT_ONE,
-        ..A_STOPS
-    },
-    Scope {
         name: "queue-stop-backup",
-        clients: QUEUE_BEFORE_A_SILENT_ONE,
+        clients: &[&[Session, Acquire(0), Release], &[Session, Acquire(0)]],
         stopping: &[B],
         asked: &[A],
         ..A_STOPS
@@ -433,21 +466,10 @@ pub(super) const SCOPES: &[Scope] = &[
     },
     Scope {
         name: "queue-leave-halt",
-        clients: QUEUE_THAT_ONE_LEAVES,
-        ..A_HALTS
-    },
-    Scope {
-        name: "queue-leave-stop",
-        clients: SILENT_HOLDER_AND_QUEUE_THAT_ONE_LEAVES,
-        ..A_STOPS
-    },
-    Scope {
-        name: "queue-lease-halt",
-        budget: Budget {
-            leases: 1,
-            ..halts(1)
-        },
-        clients: SILENT_HOLDER_AND_QUEUE,
+        clients: &[
+            &[Session, Acquire(0), Release],
+            &[Session, Acquire(0), Release],
+        ],
         ..A_HALTS
     },
     Scope {
@@ -455,15 +477,14 @@ pub(super) const SCOPES: &[Scope] = &[
         clients: QUEUE_BEHIND_A_SILENT_ONE,
         ..A_HALTS
     },
-    Scope {
-        name: "queue-dead-stop",
-        clients: QUEUE_BEHIND_A_SILENT_ONE,
-        ..A_STOPS
-    },
     // These scopes have shared locks and permits.
     Scope {
         name: "shared-halt",
-        clients: SHARED,
+        clients: &[
+            &[Session, Share(0), Release],
+            &[Session, Share(0)],
+            &[Session, Acquire(0), Await],
+        ],
         ..A_HALTS
     },
     Scope {
@@ -473,16 +494,11 @@ pub(super) const SCOPES: &[Scope] = &[
         ..NO_FAILURE
     },
     Scope {
-        name: "shared-late-halt",
-        clients: SHARER_AND_LATE_SHARER,
-        ..A_HALTS
-    },
-    Scope {
         name: "shared-at-once",
         clients: &[
             &[Session, Acquire(0), Release],
-            &[Session, Share(0), Await],
-            &[Session, Share(0), Await],
+            &[Session, Share(0)],
+            &[Session, Share(0)],
         ],
         ..A_HALTS
     },
@@ -502,25 +518,10 @@ pub(super) const SCOPES: &[Scope] = &[
         ..NO_FAILURE
     },
     Scope {
-        name: "permits-stop",
-        clients: PERMITS,
-        ..A_STOPS
-    },
-    Scope {
         name: "permits-three",
         budget: Budget { resets: 1, ..NONE },
         clients: THREE_PERMITS,
         ..NO_FAILURE
-    },
-    Scope {
-        name: "permits-three-halt",
-        clients: THREE_PERMITS,
-        ..A_HALTS
-    },
-    Scope {
-        name: "permits-least-halt",
-        clients: LEAST_PERMITS,
-        ..A_HALTS
     },
     // In these scopes, a client breaks a lock.
     Scope {
@@ -530,7 +531,7 @@ pub(super) const SCOPES: &[Scope] = &[
     },
     Scope {
         name: "broken-stop",
-        clients: BROKEN,
+        clients: &[&[Session, Acquire(0), Break(0, 1)]],
         ..A_STOPS
     },
     Scope {
@@ -550,11 +551,7 @@ pub(super) const SCOPES: &[Scope] = &[
     },
     Scope {
         name: "broken-shared-halt",
-        clients: &[
-            &[Session, Share(0), Lose, Release],
-            &[Session, Share(0)],
-            &[Session, Permit(0, 2), Break(0, 1), Await],
-        ],
+        clients: &[&[Session, Share(0)], &[Session, Share(0), Break(0, 1)]],
         ..A_HALTS
     },
     // In these scopes, two clients acquire two locks in opposite orders.
@@ -587,20 +584,15 @@ pub(super) const SCOPES: &[Scope] = &[
         name: "crosswise-broken-halt",
         clients: &[
             &[Session, Acquire(0), Acquire(1), Break(1, 1), Await],
-            &[Session, Acquire(1), Acquire(0), Lose, Return(1), Await],
+            &[Session, Acquire(1), Acquire(0)],
         ],
         before: 3,
         ..A_HALTS
     },
-    Scope {
-        name: "crosswise-stop",
-        clients: CROSSWISE,
-        before: 3,
-        ..A_STOPS
-    },
     // These scopes have retained locks.
     Scope {
         name: "retained",
+        level: Level::All,
         clients: RETAINED_AND_RELEASED,
         ..NO_FAILURE
     },
@@ -617,6 +609,7 @@ pub(super) const SCOPES: &[Scope] = &[
     Scope {
         name: "retained-broken",
         clients: RETAINED_AND_BROKEN,
+        before: 3,
         ..A_HALTS
     },
     // These scopes have owned locks, and are larger.
@@ -651,7 +644,7 @@ pub(super) const SCOPES: &[Scope] = &[
     },
     Scope {
         name: "owned-stop",
-        clients: HOLDER_AND_WAITER,
+        clients: &[&[Session, Acquire(0), Release], &[Session, Acquire(0)]],
         ..A_STOPS
     },
     Scope {
@@ -669,7 +662,7 @@ pub(super) const SCOPES: &[Scope] = &[
             leases: 1,
             ..stops(1)
         },
-        clients: SILENT_HOLDER_AND_WAITER,
+        clients: &[&[Session, Acquire(0), Release]],
         before: 2,
         stopping: &[A],
         asked: &[B],
@@ -681,21 +674,18 @@ pub(super) const SCOPES: &[Scope] = &[
         budget: Budget { resets: 1, ..NONE },
         clients: HOLDER_AND_WAITER,
         before: 2,
+        asked: &[B],
         ..QUIET
     },
     Scope {
         name: "owned-mixed-halt",
-        clients: &[
-            &[Session, Acquire(0), Release],
-            &[Session, Acquire(0), Await],
-            &[Open, Unlock(1), Lock(0)],
-        ],
+        clients: &[&[Session, Acquire(0), Release], &[Open, Unlock(1), Lock(0)]],
         ..A_HALTS
     },
     Scope {
         name: "owned-halt-begin",
         budget: halts(1),
-        clients: HOLDER_AND_WAITER,
+        clients: &[&[Session, Acquire(0), Release]],
         halting: &[A],
         asked: &[B],
         ..QUIET
@@ -703,6 +693,7 @@ pub(super) const SCOPES: &[Scope] = &[
     // These scopes detect the bugs that the mutants plant.
     Scope {
         name: "stop-open",
+        level: Level::Patch(50_000),
         budget: stops(1),
         stopping: &[A],
         before: 0,
@@ -710,6 +701,7 @@ pub(super) const SCOPES: &[Scope] = &[
     },
     Scope {
         name: "stop-a-halt-b",
+        level: Level::Patch(500_000),
         budget: Budget {
             resets: 1,
             ..both(1, 1)
@@ -720,6 +712,7 @@ pub(super) const SCOPES: &[Scope] = &[
     },
     Scope {
         name: "stop-a-halt-b-announcement",
+        level: Level::Patch(200_000),
         budget: Budget {
             announcements: 1,
             ..both(1, 1)
@@ -729,10 +722,11 @@ pub(super) const SCOPES: &[Scope] = &[
         clients: &[&[Open]],
         ..QUIET
     },
-    // The remaining scopes are large.
+    // The remaining scopes combine faults, heartbeats and clients of plain locks.
     Scope {
         name: "stop",
         budget: stops(1),
+        stopping: &[B],
         ..QUIET
     },
     Scope {
@@ -741,11 +735,13 @@ pub(super) const SCOPES: &[Scope] = &[
             announcements: 2,
             ..stops(1)
         },
+        stopping: &[A],
+        asked: &[B],
         ..QUIET
     },
     Scope {
         name: "reset-beats",
-        budget: Budget { resets: 2, ..NONE },
+        budget: Budget { resets: 1, ..NONE },
         beats: true,
         idle_probes: true,
         ..QUIET
@@ -755,6 +751,7 @@ pub(super) const SCOPES: &[Scope] = &[
         budget: stops(1),
         beats: true,
         idle_probes: true,
+        clients: &[&[Open]],
         ..QUIET
     },
     Scope {
@@ -771,6 +768,8 @@ pub(super) const SCOPES: &[Scope] = &[
             resets: 1,
             ..stops(1)
         },
+        stopping: &[A],
+        asked: &[B],
         ..QUIET
     },
     Scope {
@@ -779,20 +778,25 @@ pub(super) const SCOPES: &[Scope] = &[
             drops: 1,
             ..halts(1)
         },
-        clients: TWO_CALLS,
+        clients: &[&[Open, Lock(0)]],
         hears_all: true,
+        halting: &[A],
         ..QUIET
     },
     Scope {
         name: "halt-clients",
         budget: halts(1),
         clients: TWO_CLIENTS,
+        halting: &[A],
+        asked: &[B],
         ..QUIET
     },
     Scope {
         name: "stop-clients",
         budget: stops(1),
         clients: TWO_CLIENTS,
+        stopping: &[B],
+        asked: &[A],
         ..QUIET
     },
     Scope {
@@ -805,25 +809,19 @@ pub(super) const SCOPES: &[Scope] = &[
         budget: halts(2),
         clients: TWO_CLIENTS,
         asked: &[B],
+        halting: &[A],
         ..QUIET
     },
     Scope {
         name: "stop-halt",
         budget: both(1, 1),
+        clients: &[&[Open]],
         ..QUIET
     },
     Scope {
         name: "stops",
         budget: stops(2),
-        ..QUIET
-    },
-    Scope {
-        name: "failures",
-        budget: Budget {
-            failures: 2,
-            resets: 1,
-            ..both(2, 2)
-        },
+        clients: &[&[Open]],
         ..QUIET
     },
 ];

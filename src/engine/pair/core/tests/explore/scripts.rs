@@ -2,10 +2,8 @@
 
 use super::clients::Step::{
     self, Acquire, Await, Break, Lock, Lose, Open, Permit, Release, Retain, Return, Session, Share,
-    Unlock,
 };
 
-pub(super) const TWO_CALLS: &[&[Step]] = &[&[Open, Lock(0), Unlock(0)]];
 /// One holds a lock, and another waits for it.
 pub(super) const HOLDER_AND_WAITER: &[&[Step]] = &[
     &[Session, Acquire(0), Release],
@@ -43,38 +41,10 @@ pub(super) const QUEUE: &[&[Step]] = &[
     &[Session, Acquire(0), Await],
 ];
 
-/// The holder never releases the lock.
-pub(super) const SILENT_HOLDER_AND_QUEUE: &[&[Step]] = &[
-    &[Session, Acquire(0)],
-    &[Session, Acquire(0), Await, Release],
-    &[Session, Acquire(0), Await],
-];
-
-/// One holds a lock, one leaves the queue, and one waits behind that.
-pub(super) const QUEUE_THAT_ONE_LEAVES: &[&[Step]] = &[
-    &[Session, Acquire(0), Release],
-    &[Session, Acquire(0), Release],
-    &[Session, Acquire(0), Await],
-];
-
-/// The last one waits behind the others and does nothing.
-pub(super) const QUEUE_BEFORE_A_SILENT_ONE: &[&[Step]] = &[
-    &[Session, Acquire(0), Release],
-    &[Session, Acquire(0), Await],
-    &[Session, Acquire(0)],
-];
-
 /// The one between the others is silent, so its lease ends while it waits or holds the lock.
 pub(super) const QUEUE_BEHIND_A_SILENT_ONE: &[&[Step]] = &[
     &[Session, Acquire(0), Release],
     &[Session, Acquire(0)],
-    &[Session, Acquire(0), Await],
-];
-
-/// The holder is silent, one leaves the queue, and one waits behind that.
-pub(super) const SILENT_HOLDER_AND_QUEUE_THAT_ONE_LEAVES: &[&[Step]] = &[
-    &[Session, Acquire(0)],
-    &[Session, Acquire(0), Release],
     &[Session, Acquire(0), Await],
 ];
 

@@ -8,10 +8,10 @@ use foldhash::quality::FixedState;
 
 use super::super::{A, B};
 use super::actions::Action;
-use super::acts::Context;
 use super::checks::{self, Violation};
 use super::cores::{Cores, Late};
 use super::scope::Scope;
+use super::transitions::Context;
 use super::world::World;
 
 /// The result of an exploration.

@@ -1,4 +1,4 @@
-//! Carries out actions.
+//! The transitions: how each action changes the world.
 
 use std::rc::Rc;
 
