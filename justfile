@@ -143,7 +143,7 @@ mutants BASE="origin/main":
 
 # Mutate SHARD of the lock machine and the pure cores, as `.cargo/mutants.toml` says
 mutants-pure SHARD="0/1":
-    cargo mutants --shard {{ SHARD }}
+    cargo mutants --sharding round-robin --shard {{ SHARD }}
 
 # Explore the scopes that a release needs, or these SCOPES of `explore/scope.rs`
 explore *SCOPES="release quorum":
