@@ -302,6 +302,7 @@ pub(super) struct Owner {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct RetainedLock {
     pub(super) name: LockName,
+    #[serde(rename = "ticket")] // as `tests/formats.txt` records it
     pub(super) ordinal: Ordinal,
     pub(super) left: Retention,
     /// Its holder, once the session has released it.
