@@ -60,7 +60,7 @@ breaking *FILTER:
 
 # Run servers with little memory, in control groups (needs root)
 memory *FILTER:
-    cargo test --locked --test memory -- {{ FILTER }}
+    cargo test --locked --test memory -- --include-ignored {{ FILTER }}
 
 # Send a million malformed frames to live servers, and exhaust their resources
 hostile *FILTER:
