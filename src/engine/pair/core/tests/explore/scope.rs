@@ -2,12 +2,14 @@
 
 use super::super::{A, B};
 use super::clients::Step::{
-    self, Acquire, Await, Break, Close, Lock, Open, Permit, Poll, Release, Session, Share, Unlock,
+    self, Acquire, Await, Break, Close, Lock, Lose, Open, Permit, Poll, Release, Return, Session,
+    Share, Unlock,
 };
 use super::scripts::{
     BROKEN, CROSSWISE, HOLDER_AND_WAITER, LEAST_PERMITS, PERMITS, QUEUE, QUEUE_BEHIND_A_SILENT_ONE,
-    RELEASED_AND_BROKEN, RETAINED_AND_BROKEN, RETAINED_AND_RELEASED, RETAINED_BY_A_SILENT_HOLDER,
-    SHARED, SHARER_AND_LATE_SHARER, SILENT_HOLDER_AND_WAITER, THREE_PERMITS, TWO_CLIENTS,
+    QUEUE_THAT_ONE_LEAVES, RELEASED_AND_BROKEN, RETAINED_AND_BROKEN, RETAINED_AND_RELEASED,
+    RETAINED_BY_A_SILENT_HOLDER, SHARED, SHARER_AND_LATE_SHARER, SILENT_HOLDER_AND_WAITER,
+    THREE_PERMITS, TWO_CALLS, TWO_CLIENTS,
 };
 use super::world::Budget;
 use crate::types::ServerId;
@@ -409,7 +411,6 @@ pub(super) const SCOPES: &[Scope] = &[
     Scope {
         name: "ends",
         budget: ends(2),
-        asked: &[B],
         ..QUIET
     },
     Scope {
@@ -428,8 +429,6 @@ pub(super) const SCOPES: &[Scope] = &[
             failures: 2,
             ..ends(1)
         },
-        asked: &[B],
-        ending: &[A],
         ..QUIET
     },
     Scope {
@@ -466,10 +465,7 @@ pub(super) const SCOPES: &[Scope] = &[
     },
     Scope {
         name: "queue-leave-halt",
-        clients: &[
-            &[Session, Acquire(0), Release],
-            &[Session, Acquire(0), Release],
-        ],
+        clients: QUEUE_THAT_ONE_LEAVES,
         ..A_HALTS
     },
     Scope {
@@ -480,11 +476,7 @@ pub(super) const SCOPES: &[Scope] = &[
     // These scopes have shared locks and permits.
     Scope {
         name: "shared-halt",
-        clients: &[
-            &[Session, Share(0), Release],
-            &[Session, Share(0)],
-            &[Session, Acquire(0), Await],
-        ],
+        clients: SHARED,
         ..A_HALTS
     },
     Scope {
@@ -494,11 +486,16 @@ pub(super) const SCOPES: &[Scope] = &[
         ..NO_FAILURE
     },
     Scope {
+        name: "shared-late-halt",
+        clients: SHARER_AND_LATE_SHARER,
+        ..A_HALTS
+    },
+    Scope {
         name: "shared-at-once",
         clients: &[
             &[Session, Acquire(0), Release],
-            &[Session, Share(0)],
-            &[Session, Share(0)],
+            &[Session, Share(0), Await],
+            &[Session, Share(0), Await],
         ],
         ..A_HALTS
     },
@@ -584,7 +581,7 @@ pub(super) const SCOPES: &[Scope] = &[
         name: "crosswise-broken-halt",
         clients: &[
             &[Session, Acquire(0), Acquire(1), Break(1, 1), Await],
-            &[Session, Acquire(1), Acquire(0)],
+            &[Session, Acquire(1), Acquire(0), Lose, Return(1), Await],
         ],
         before: 3,
         ..A_HALTS
@@ -644,7 +641,7 @@ pub(super) const SCOPES: &[Scope] = &[
     },
     Scope {
         name: "owned-stop",
-        clients: &[&[Session, Acquire(0), Release], &[Session, Acquire(0)]],
+        clients: HOLDER_AND_WAITER,
         ..A_STOPS
     },
     Scope {
@@ -662,7 +659,7 @@ pub(super) const SCOPES: &[Scope] = &[
             leases: 1,
             ..stops(1)
         },
-        clients: &[&[Session, Acquire(0), Release]],
+        clients: &[&[Session, Acquire(0)], &[Session, Acquire(0)]],
         before: 2,
         stopping: &[A],
         asked: &[B],
@@ -674,18 +671,21 @@ pub(super) const SCOPES: &[Scope] = &[
         budget: Budget { resets: 1, ..NONE },
         clients: HOLDER_AND_WAITER,
         before: 2,
-        asked: &[B],
         ..QUIET
     },
     Scope {
         name: "owned-mixed-halt",
-        clients: &[&[Session, Acquire(0), Release], &[Open, Unlock(1), Lock(0)]],
+        clients: &[
+            &[Session, Acquire(0), Release],
+            &[Session, Acquire(0), Await],
+            &[Open, Unlock(1), Lock(0)],
+        ],
         ..A_HALTS
     },
     Scope {
         name: "owned-halt-begin",
         budget: halts(1),
-        clients: &[&[Session, Acquire(0), Release]],
+        clients: HOLDER_AND_WAITER,
         halting: &[A],
         asked: &[B],
         ..QUIET
@@ -726,7 +726,6 @@ pub(super) const SCOPES: &[Scope] = &[
     Scope {
         name: "stop",
         budget: stops(1),
-        stopping: &[B],
         ..QUIET
     },
     Scope {
@@ -741,7 +740,7 @@ pub(super) const SCOPES: &[Scope] = &[
     },
     Scope {
         name: "reset-beats",
-        budget: Budget { resets: 1, ..NONE },
+        budget: Budget { resets: 2, ..NONE },
         beats: true,
         idle_probes: true,
         ..QUIET
@@ -751,7 +750,8 @@ pub(super) const SCOPES: &[Scope] = &[
         budget: stops(1),
         beats: true,
         idle_probes: true,
-        clients: &[&[Open]],
+        stopping: &[A],
+        asked: &[A],
         ..QUIET
     },
     Scope {
@@ -778,9 +778,8 @@ pub(super) const SCOPES: &[Scope] = &[
             drops: 1,
             ..halts(1)
         },
-        clients: &[&[Open, Lock(0)]],
+        clients: TWO_CALLS,
         hears_all: true,
-        halting: &[A],
         ..QUIET
     },
     Scope {

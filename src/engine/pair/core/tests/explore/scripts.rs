@@ -2,8 +2,10 @@
 
 use super::clients::Step::{
     self, Acquire, Await, Break, Lock, Lose, Open, Permit, Release, Retain, Return, Session, Share,
+    Unlock,
 };
 
+pub(super) const TWO_CALLS: &[&[Step]] = &[&[Open, Lock(0), Unlock(0)]];
 /// One holds a lock, and another waits for it.
 pub(super) const HOLDER_AND_WAITER: &[&[Step]] = &[
     &[Session, Acquire(0), Release],
@@ -38,6 +40,13 @@ pub(super) const RETAINED_AND_BROKEN: &[&[Step]] = &[
 pub(super) const QUEUE: &[&[Step]] = &[
     &[Session, Acquire(0), Release],
     &[Session, Acquire(0), Await, Release],
+    &[Session, Acquire(0), Await],
+];
+
+/// One holds a lock, one leaves the queue, and one waits behind that.
+pub(super) const QUEUE_THAT_ONE_LEAVES: &[&[Step]] = &[
+    &[Session, Acquire(0), Release],
+    &[Session, Acquire(0), Release],
     &[Session, Acquire(0), Await],
 ];
 
