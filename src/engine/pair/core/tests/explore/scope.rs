@@ -734,8 +734,6 @@ pub(super) const SCOPES: &[Scope] = &[
             announcements: 2,
             ..stops(1)
         },
-        stopping: &[A],
-        asked: &[B],
         ..QUIET
     },
     Scope {
@@ -768,8 +766,6 @@ pub(super) const SCOPES: &[Scope] = &[
             resets: 1,
             ..stops(1)
         },
-        stopping: &[A],
-        asked: &[B],
         ..QUIET
     },
     Scope {
@@ -786,8 +782,6 @@ pub(super) const SCOPES: &[Scope] = &[
         name: "halt-clients",
         budget: halts(1),
         clients: TWO_CLIENTS,
-        halting: &[A],
-        asked: &[B],
         ..QUIET
     },
     Scope {
