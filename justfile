@@ -56,7 +56,7 @@ simulate-clusters FROM="0" TO="20000":
 
 # Run the tests on real processes with the large numbers of rounds
 breaking *FILTER:
-    LONG_TESTS=1 cargo test --locked --release --test system -- --include-ignored {{ if FILTER == "" { "locks::torture faults::breaking cli::run tls:: admin::" } else { FILTER } }}
+    LONG_TESTS=1 cargo test --locked --release --test system -- --include-ignored {{ if FILTER == "" { "locks::order locks::torture faults::breaking faults::failures cli::run tls:: admin::" } else { FILTER } }}
 
 # Run servers with little memory, in control groups (needs root)
 memory *FILTER:
