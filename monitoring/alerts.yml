@@ -83,7 +83,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has used 80 % of its {{ $labels.resource }}"
-          description: Beyond the limit, requests are refused. See "Limits" in docs/operations.md.
+          description: Beyond the limit, requests are refused. See docs/limits.md.
 
       # Bursts of calls, and the quota of calls per second, fall between two scrapes of a gauge.
       - alert: LockdOverloaded

@@ -2,7 +2,7 @@
 //! decides.
 //!
 //! A run takes a fraction of a second, as its time is simulated. `cargo test` runs the first
-//! seeds. `docs/verification.md` says how to run thousands, and how to repeat one.
+//! seeds. `docs/internals/verification.md` says how to run thousands, and how to repeat one.
 
 mod breaks;
 mod clients;

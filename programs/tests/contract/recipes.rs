@@ -6,7 +6,10 @@
 use crate::ways::Ability::{self, Any, Once, Processes, Sigterm};
 use crate::ways::{Kind, Layer, Way};
 
-const PAGE: &str = include_str!("../../../docs/recipes.md");
+const PAGES: &str = concat!(
+    include_str!("../../../docs/jobs.md"),
+    include_str!("../../../docs/recipes.md")
+);
 
 /// The commands of the recipes that are the work under the lock.
 pub(crate) const WORK: [&str; 6] = ["report", "upgrade", "train", "deploy", "server", "worker"];
@@ -66,7 +69,7 @@ fn way(name: &str, shell: &'static [&str; 1], script: &str, abilities: &[Ability
 
 /// Returns the first block of code below a heading.
 fn block(heading: &str) -> &'static str {
-    let below = PAGE.split_once(&format!("\n## {heading}\n"));
+    let below = PAGES.split_once(&format!("\n## {heading}\n"));
     let block = below.and_then(|(_, below)| below.split("```").nth(1));
     block.and_then(|it| it.split_once('\n')).expect(heading).1
 }

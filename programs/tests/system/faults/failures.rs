@@ -1,4 +1,4 @@
-//! The failure table of the pair (`docs/protocol.md`), row by row, on real processes.
+//! The failure table of the pair (`docs/internals/protocol.md`), row by row, on real processes.
 //!
 //! Each test checks the clients' history against all invariants and for linearizability. No call
 //! fails unless the row says so.

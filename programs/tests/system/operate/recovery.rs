@@ -8,7 +8,7 @@ use lockservice_test_support::skip::skip;
 use super::application::Application;
 use super::site::{CLUSTER, PAIR, Site};
 
-const PAGE: &str = include_str!("../../../../docs/operations.md");
+const PAGE: &str = include_str!("../../../../docs/jobs.md");
 
 /// Returns the script of the manual that begins with `start`.
 fn script(start: &str) -> &'static str {

@@ -171,7 +171,7 @@ impl<T> Core<T> {
     }
 
     /// Compares the peer's view with this server's: the table in "Failure detection" of
-    /// `docs/protocol.md`.
+    /// `docs/internals/protocol.md`.
     fn probe_answered(&mut self, now: Now, peer: PeerInfo, effects: &mut Vec<Effect<T>>) {
         self.note_limits(peer.limits, effects);
         let fits = self.check_peer(&peer, effects);

@@ -3,7 +3,7 @@
 use super::place::{TestDir, log_until};
 use crate::support::program::Program;
 
-const MANUAL: &str = include_str!("../../../../../docs/operations.md");
+const MANUAL: &str = include_str!("../../../../../docs/deploy.md");
 
 #[tokio::test]
 async fn an_option_goes_before_a_variable_before_the_file_before_the_default() {

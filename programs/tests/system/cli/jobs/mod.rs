@@ -30,8 +30,11 @@ fn recipe(heading: &str) -> &'static str {
 }
 
 fn block(heading: &str, index: usize) -> &'static str {
-    let page = include_str!("../../../../../docs/recipes.md");
-    let (_, below) = page
+    let pages = concat!(
+        include_str!("../../../../../docs/jobs.md"),
+        include_str!("../../../../../docs/recipes.md")
+    );
+    let (_, below) = pages
         .split_once(&format!("\n## {heading}\n"))
         .expect(heading);
     let block = below

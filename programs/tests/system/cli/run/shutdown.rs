@@ -213,7 +213,7 @@ async fn without_proc_a_worker_finishes_its_drain_too() {
 
 #[tokio::test]
 async fn the_recipe_keeps_the_lock_until_the_worker_has_drained() {
-    let page = include_str!("../../../../../docs/cli.md");
+    let page = include_str!("../../../../../docs/processes.md");
     let (_, section) = page.split_once("# Graceful shutdown\n").expect("a section");
     let recipe = section.lines().find(|it| it.starts_with("lockc run"));
     let fixture = Fixture::new().await;

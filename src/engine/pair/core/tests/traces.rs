@@ -1,4 +1,4 @@
-//! The traces of `docs/protocol.md`. Each broke an earlier version of the protocol. Each test is
+//! The traces of `docs/internals/protocol.md`. Each broke an earlier version of the protocol. Each test is
 //! named after the rule that prevents its trace, and fails without that rule.
 
 use super::world::{Envelope, Message, PEER_TIMEOUT, World};
