@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 const COLUMNS: usize = 100;
 
 /// The folders with source or pages.
-const PLACES: [&str; 8] = [
+const PLACES: [&str; 9] = [
     "src",
     "programs",
     "tests",
@@ -16,6 +16,7 @@ const PLACES: [&str; 8] = [
     "examples",
     "fuzz/harness",
     "docs",
+    "changelog",
     "python/native",
 ];
 
@@ -152,9 +153,20 @@ fn a_wide_line_is_found_and_a_wide_link_is_not() {
 
 /// Returns the pages of the book, with their text.
 fn book() -> Vec<(PathBuf, String)> {
+    pages_in("docs")
+}
+
+/// Returns the path of a page below `docs/`.
+fn name_in_book(path: &Path) -> String {
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs");
+    let name = path.strip_prefix(docs).expect("a page of the book");
+    name.to_string_lossy().into_owned()
+}
+
+fn pages_in(folder: &str) -> Vec<(PathBuf, String)> {
     let mut paths = Vec::new();
     collect(
-        &Path::new(env!("CARGO_MANIFEST_DIR")).join("docs"),
+        &Path::new(env!("CARGO_MANIFEST_DIR")).join(folder),
         &mut paths,
     );
     paths.retain(|path| has_extension(path, "md"));
@@ -198,6 +210,7 @@ fn has_anchor(text: &str, wanted: &str) -> bool {
 fn every_link_leads_somewhere() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut pages = book();
+    pages.extend(pages_in("changelog"));
     pages.extend(PAGES.map(|page| {
         let path = root.join(page);
         let text = fs::read_to_string(&path).expect("text");
@@ -225,7 +238,9 @@ fn every_link_leads_somewhere() {
 #[test]
 fn a_page_of_the_book_leads_to_nothing_outside_it() {
     for (path, text) in book() {
-        let outside = links(&text).into_iter().find(|link| link.contains(".."));
+        let depth = name_in_book(&path).matches('/').count();
+        let leaves_book = |link: &&str| link.matches("..").count() > depth;
+        let outside = links(&text).into_iter().find(leaves_book);
         assert_eq!(outside, None, "{} is rendered without that", path.display());
     }
 }
@@ -235,11 +250,7 @@ fn the_summary_has_every_page_of_the_book() {
     let mut pages = BTreeSet::new();
     let mut summary = String::new();
     for (path, text) in book() {
-        let name = path
-            .file_name()
-            .expect("a name")
-            .to_string_lossy()
-            .into_owned();
+        let name = name_in_book(&path);
         if name == "SUMMARY.md" {
             summary = text;
         } else {
@@ -254,7 +265,7 @@ fn the_summary_has_every_page_of_the_book() {
 fn the_examples_of_every_page_are_compiled() {
     let front = include_str!("../../src/lib.rs");
     for (path, text) in book() {
-        let name = path.file_name().expect("a name").to_string_lossy();
+        let name = name_in_book(&path);
         let has_examples = text
             .lines()
             .any(|line| line.trim_start().starts_with("```rust"));

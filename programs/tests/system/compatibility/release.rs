@@ -16,8 +16,10 @@ impl Release {
 
     /// Returns those of the changelog, the latest first, so that none can lack its fixtures.
     pub(super) fn all() -> impl Iterator<Item = Self> {
-        let headings = include_str!("../../../../CHANGELOG.md").lines();
-        let versions = headings.filter_map(|line| line.strip_prefix("## [")?.split(']').next());
+        let lines = include_str!("../../../../CHANGELOG.md").lines();
+        // A recent release has a heading, and an earlier one a link to its own file.
+        let entries = lines.filter(|it| it.starts_with("## [") || it.starts_with("- [0."));
+        let versions = entries.filter_map(|entry| entry.split(['[', ']']).nth(1));
         let versions: Vec<_> = versions.filter(|it| *it != "Unreleased").collect();
         let known = [
             "0.10.0", "0.9.0", "0.8.0", "0.7.0", "0.6.0", "0.5.0", "0.4.0", "0.3.0", "0.2.0",
