@@ -80,10 +80,7 @@ fn runs(heading: &str) -> Vec<String> {
     let without_lists = unwrapped.replace(", ", " ").replace(']', "");
     let commands = without_lists.lines();
     let commands = commands.filter_map(|line| line.split_once("lockc run "));
-    let script = |(_, rest): (_, &str)| {
-        let rest = rest.replace("/usr/local/bin/", "./");
-        format!("exec lockc run --lease $CONTRACT_LEASE {rest}")
-    };
+    let script = |(_, rest): (_, &str)| format!("exec lockc run --lease $CONTRACT_LEASE {rest}");
     commands.map(script).collect()
 }
 

@@ -36,9 +36,10 @@ fn put_back_and_check(site: &Site, mut application: Application) {
     });
     // A regular save may come between the loss and the repair.
     site.sh(script("lockc jobs export"));
-    site.sh("set -- records-*.json; cp $1 records.json");
-    site.sh(script("lockc jobs import"));
-    site.sh(script("lockc jobs import"));
+    let import = script("lockc jobs import").replace("records-1798761600.json", "$1");
+    let import_the_first = format!("set -- records-*.json; {import}");
+    site.sh(&import_the_first);
+    site.sh(&import_the_first);
     application.check(site);
     let record = site.json("lockc show --json db/migrate/.once/v42");
     assert_eq!(record["holders"][0]["value"], "remember=forever");

@@ -11,10 +11,17 @@ use super::{Ended, block, on_both_engines, recipe};
 use crate::support::group::{Group, TIMEOUT};
 use crate::support::program::Program;
 
+/// Returns the command of a crontab's line with that schedule, without the loading of its
+/// variables, which `scripts/check-packages` tests.
+fn cron_command<'a>(line: &'a str, schedule: &str) -> Option<&'a str> {
+    line.strip_prefix(schedule)?
+        .strip_prefix("  set -a; . /etc/lockc/env;")
+}
+
 /// The command of the hourly job, with `ours` in place of `written`.
 fn hourly(written: &str, ours: &str) -> String {
     let mut lines = recipe("A cron job on several machines").lines();
-    let command = lines.find_map(|it| it.strip_prefix("0 * * * *"));
+    let command = lines.find_map(|it| cron_command(it, "0 * * * *"));
     let command = command.expect("an hourly job");
     assert!(command.contains(written), "{command}");
     format!("exec {}", command.replace(written, ours))
@@ -190,7 +197,7 @@ async fn two_jobs_under_a_common_lock_both_run_but_never_together() {
 
 /// The command of the job that starts often, in a period that cannot end during a test.
 fn frequent_job() -> String {
-    let command = recipe("Catch up on a missed run").strip_prefix("*/10 * * * *");
+    let command = cron_command(recipe("Catch up on a missed run"), "*/10 * * * *");
     let command = command.expect("a line of a crontab");
     command.replace("--once-per", "--at 2021-04-05 --once-per")
 }
