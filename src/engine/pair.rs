@@ -1,7 +1,8 @@
 //! The pair engine: a primary and a backup keep the same [lock machine](crate::machine) in memory.
 //!
-//! The pair tolerates a server that crashes, is paused or is unplugged. `docs/internals/protocol.md` has the
-//! terms, the rules M1 to M16 with the trace that each prevents, and the safety argument. In short:
+//! The pair tolerates a server that crashes, is paused or is unplugged.
+//! `docs/internals/protocol.md` has the terms, the rules M1 to M16 with the trace that each
+//! prevents, and the safety argument. In short:
 //!
 //! - The primary applies each command and *forwards* it to the backup. The client gets the answer
 //!   when the backup has acknowledged the command. A backup *relays* its clients' requests to the

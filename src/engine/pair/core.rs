@@ -2,7 +2,8 @@
 //!
 //! The core has no clock, I/O, randomness or tasks. The driver passes in each event and the time,
 //! and executes the effects. So tests explore, replay and simulate the code that runs in
-//! production. Comments mark where the rules M1 to M16 of `docs/internals/protocol.md` are enforced.
+//! production. Comments mark where the rules M1 to M16 of `docs/internals/protocol.md` are
+//! enforced.
 //!
 //! A request enters at [`Core::step`] and passes through these files:
 //!

@@ -13,7 +13,8 @@ use crate::types::{ClusterId, Digest, OpNumber, View};
 /// The protocol version from which probes carry [`Served`].
 pub(super) const SERVED_VERSION: u16 = 19;
 
-/// The requests between the two servers of a pair. `docs/internals/protocol.md` describes the protocol.
+/// The requests between the two servers of a pair. `docs/internals/protocol.md` describes the
+/// protocol.
 #[tarpc::service]
 pub trait Replication {
     /// A probe: asks for the server's state. The task that owns the state answers.

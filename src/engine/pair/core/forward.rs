@@ -2,7 +2,8 @@
 //!
 //! [`Core::forward`] makes one frame of the queued commands, which the task in `../forwarder.rs`
 //! sends. `backup.rs` is the other end of the stream. [`Core::frame_answered`] releases the answers
-//! that the acknowledgement makes safe. Marks such as `[M7]` are the rules of `docs/internals/protocol.md`.
+//! that the acknowledgement makes safe. Marks such as `[M7]` are the rules of
+//! `docs/internals/protocol.md`.
 //!
 //! A state transfer (*sync*) uses the same stream: first a snapshot, then the commands since, and
 //! last the join that makes the receiver a backup.

@@ -1,8 +1,8 @@
 //! Role changes: forming a pair, failover, stepping down, dismissal and graceful shutdown.
 //!
 //! Each change makes a new view, or gives up the old view with the state, in a single step.
-//! `docs/internals/protocol.md` has the diagram. The join of a backup ends a state transfer, and is in
-//! `forward.rs`.
+//! `docs/internals/protocol.md` has the diagram. The join of a backup ends a state transfer, and is
+//! in `forward.rs`.
 
 use std::time::Duration;
 

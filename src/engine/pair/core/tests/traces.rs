@@ -1,5 +1,5 @@
-//! The traces of `docs/internals/protocol.md`. Each broke an earlier version of the protocol. Each test is
-//! named after the rule that prevents its trace, and fails without that rule.
+//! The traces of `docs/internals/protocol.md`. Each broke an earlier version of the protocol. Each
+//! test is named after the rule that prevents its trace, and fails without that rule.
 
 use super::world::{Envelope, Message, PEER_TIMEOUT, World};
 use super::{A, B};
