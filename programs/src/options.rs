@@ -1,5 +1,7 @@
 //! Options and parsers that both programs use: addresses, durations, completions.
 
+use std::time::Duration;
+
 use clap::{Args, Command};
 use clap_complete::Shell;
 
@@ -41,6 +43,18 @@ pub(super) fn token(text: &str) -> Result<Token, TokenError> {
     text.trim().parse().map_err(|_| TokenError)
 }
 
+/// Parses a duration for an option with a narrower range than that of [`duration`]. The error
+/// `out_of_range` names the option's own limits.
+pub(super) fn duration_or<E: From<DurationError>>(
+    text: &str,
+    out_of_range: E,
+) -> Result<Duration, E> {
+    duration(text).map_err(|error| match error {
+        DurationError::OutOfRange => out_of_range,
+        error => error.into(),
+    })
+}
+
 /// Why a text is not a valid lease.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub(super) enum LeaseTextError {
@@ -52,7 +66,7 @@ pub(super) enum LeaseTextError {
 
 /// Parses a lease, which is written as a duration.
 pub(super) fn lease(text: &str) -> Result<humantime::Duration, LeaseTextError> {
-    let duration = duration(text)?;
+    let duration = duration_or(text, LeaseTextError::Lease(LeaseError))?;
     Ok(Lease::new(duration)?.duration().into())
 }
 

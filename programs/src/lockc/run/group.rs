@@ -39,6 +39,12 @@ impl Group {
         let _ = kill_process_group(self.0, signal);
     }
 
+    /// Signals only the leader, which must not have been reaped, as its id may then be reused.
+    pub(super) fn send_to_leader(self, signal: Signal) {
+        // An error means that the leader has exited, or belongs to another user.
+        let _ = kill_process(self.0, signal);
+    }
+
     /// Asks the group to end, including its stopped processes.
     pub(super) fn terminate(self) {
         self.send(Signal::TERM);

@@ -132,12 +132,7 @@ pub(in crate::lockc) struct RunOptions {
     ///
     /// It gets SIGTERM that long before the lease ends, and is killed at the end. Processes that
     /// outlive the command have the same time to exit.
-    #[arg(
-        long,
-        value_name = "DURATION",
-        value_parser = options::duration,
-        allow_hyphen_values = true
-    )]
+    #[arg(long, value_name = "DURATION", value_parser = grace, allow_hyphen_values = true)]
     grace: Option<Duration>,
     /// Keep the lock held for at least this long after the grant, at most a day
     ///
@@ -155,6 +150,12 @@ pub(in crate::lockc) struct RunOptions {
     /// success is recorded, and the exit code is 75.
     #[arg(long, value_name = "DURATION", value_parser = options::span, allow_hyphen_values = true)]
     at_most: Option<Duration>,
+    /// Pass signals on to the command alone, not to its process group
+    ///
+    /// For a command that stops its own workers, as Celery does. A lost lock, --at-most and the
+    /// command's exit still end the whole group, and Ctrl-Z still suspends it.
+    #[arg(long)]
+    single_child: bool,
     /// The command, and its arguments
     #[arg(
         value_name = "COMMAND",
@@ -173,13 +174,29 @@ enum RetentionTextError {
     Duration(#[from] DurationError),
     #[error(transparent)]
     TooLong(#[from] RetentionError),
+    #[error("the retention must be at least 1ms, and at most a day")]
+    OutOfRange,
 }
 
 fn retention(text: &str) -> Result<Duration, RetentionTextError> {
-    Ok(Retention::new(options::duration(text)?)?.duration())
+    let duration = options::duration_or(text, RetentionTextError::OutOfRange)?;
+    Ok(Retention::new(duration)?.duration())
 }
 
-/// The time limits of a command.
+/// Why a text is not a valid value for `--grace`, whatever the lease is.
+#[derive(Debug, PartialEq, thiserror::Error)]
+enum GraceError {
+    #[error(transparent)]
+    Duration(#[from] DurationError),
+    #[error("it must be from 1ms to half of the lease")]
+    OutOfRange,
+}
+
+fn grace(text: &str) -> Result<Duration, GraceError> {
+    options::duration_or(text, GraceError::OutOfRange)
+}
+
+/// The time limits of a command, and how it is signalled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Terms {
     /// How long the lock lasts without a renewal.
@@ -190,6 +207,8 @@ pub(super) struct Terms {
     pub(super) at_most: Option<Duration>,
     /// Whether the limits of an outer `lockc run` apply too.
     pub(super) is_nested: bool,
+    /// Whether forwarded signals spare the rest of the command's group.
+    pub(super) is_single_child: bool,
 }
 
 impl Terms {
@@ -291,6 +310,7 @@ impl RunOptions {
                 grace,
                 at_most,
                 is_nested: self.request.outer().is_some(),
+                is_single_child: self.single_child,
             }),
         }
     }

@@ -37,6 +37,10 @@ use lockservice::clerk::{LockGuard, LossReason};
 /// time after SIGTERM.
 const AMBIGUOUS: [Signal; 3] = [Signal::HUP, Signal::INT, Signal::QUIT];
 
+/// The signals that reach the whole group even with `--single-child`. The lock of a suspended run
+/// is not renewed, so none of its processes may work on.
+const JOB_CONTROL: [Signal; 2] = [Signal::TSTP, Signal::CONT];
+
 /// How often to check whether the last process of a command has ended.
 const CHECK_EVERY: Duration = Duration::from_millis(5);
 
@@ -405,7 +409,7 @@ impl Supervisor<'_> {
             if !self.job.has_ended() {
                 // If the user's signal or key press has already reached the command's own group,
                 // the processes of that group are not reported as terminated.
-                let is_told = was_asked || had_terminal;
+                let is_told = (was_asked && !self.terms.is_single_child) || had_terminal;
                 let untold = |group| !is_told || group != self.group;
                 self.terminated = Terminated::of(self.job.processes(untold));
                 self.end(Reach::AllGroups);
@@ -453,7 +457,11 @@ impl Supervisor<'_> {
         if AMBIGUOUS.contains(&signal) {
             self.forwarded_ambiguous_at = Some(Instant::now());
         }
-        self.job.send_to_own_group(signal);
+        if self.terms.is_single_child && self.exit.is_none() && !JOB_CONTROL.contains(&signal) {
+            self.group.send_to_leader(signal);
+        } else {
+            self.job.send_to_own_group(signal);
+        }
     }
 
     /// Passes SIGTERM on to the processes that have not got one. A repeated SIGTERM is deliberate,
@@ -461,6 +469,11 @@ impl Supervisor<'_> {
     fn forward_first_term(&mut self) {
         if self.kill_at.is_some() || self.exit.is_some() {
             return self.end(Reach::OwnGroup);
+        }
+        if self.terms.is_single_child {
+            // The command is not noted as asked, because that would spare its descendants the
+            // SIGTERM that ends the group, which is their first.
+            return self.group.send_to_leader(Signal::TERM);
         }
         // Without `/proc`, the leader stands for its group.
         self.note_asked([self.group.leader()]);

@@ -113,6 +113,7 @@ fn the_defaults_are_those_that_the_help_tells() {
     let [lease, grace] = [10, 2].map(Duration::from_secs);
     let terms = Terms {
         is_nested: false,
+        is_single_child: false,
         lease,
         grace,
         at_most: None,

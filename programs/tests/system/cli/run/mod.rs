@@ -8,6 +8,7 @@ mod fixture;
 mod loss;
 mod nested;
 mod shutdown;
+mod single_child;
 mod stragglers;
 mod subgroups;
 mod verbose;

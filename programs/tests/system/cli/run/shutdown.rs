@@ -25,7 +25,7 @@ echo $LOCK_TOKEN
 while :; do sleep 0.05; done 2>&-";
 
 /// Writes a script, and returns the command that runs it.
-fn script(fixture: &Fixture, name: &str, text: &str) -> String {
+pub(super) fn script(fixture: &Fixture, name: &str, text: &str) -> String {
     let path = fixture.path(name);
     fs::write(&path, text).expect("a file");
     format!("sh {}", path.display())
