@@ -58,6 +58,15 @@ pub fn span(text: &str) -> Result<Duration, DurationError> {
     Ok(humantime::parse_duration(text)?)
 }
 
+/// What to tell a user whose duration [`abbreviates_months`].
+pub const MONTHS_HINT: &str = "`M` means months; write `m` for minutes";
+
+/// Whether `text` is a duration with the unit `M`, which is easily meant as minutes.
+#[must_use]
+pub fn abbreviates_months(text: &str) -> bool {
+    text.contains('M') && span(text).is_ok()
+}
+
 /// Checks that a duration can hold the sum of the terms of a text such as `1m 30s`. humantime
 /// panics if the carry from the nanoseconds overflows, even in a term that it would then reject.
 fn check_sum(text: &str) -> Result<(), humantime::DurationError> {

@@ -102,19 +102,32 @@ impl FileKind {
 
     fn unopened(self, path: &Path, source: io::Error) -> FileError {
         let text = path.to_string_lossy();
-        let with_hint = |hint| io::Error::new(source.kind(), format!("{source}; {hint}"));
-        let (path, source) = if may_be_secret(text.trim()) {
+        // Docker's `--env-file` keeps the quotes that a shell would remove.
+        let unquoted = text.trim().trim_matches(['"', '\'']);
+        let source = if unquoted == text.trim() {
+            source
+        } else {
+            with_hint(&source, "the value has literal quotes: remove them")
+        };
+        let (path, source) = if may_be_secret(unquoted) {
             let hint = "expected the path of a file, not its contents (the value is not shown, as \
                         it may be a secret)";
-            (format!("the {} file", self.name).into(), with_hint(hint))
+            (
+                format!("the {} file", self.name).into(),
+                with_hint(&source, hint),
+            )
         } else if text.trim() != text {
             let hint = "the path begins or ends with whitespace";
-            (path.to_owned(), with_hint(hint))
+            (path.to_owned(), with_hint(&source, hint))
         } else {
             (path.to_owned(), source)
         };
         FileError { path, source }
     }
+}
+
+fn with_hint(error: &io::Error, hint: &str) -> io::Error {
+    io::Error::new(error.kind(), format!("{error}; {hint}"))
 }
 
 /// The length of the shortest secret, an access token: half of 128 bits in hexadecimal digits.

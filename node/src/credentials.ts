@@ -71,6 +71,8 @@ function readText(path: string, what: string): string {
     return bytes.toString(bytes[0] === 0xff || bytes[1] === 0 ? "utf16le" : "utf8").trim();
   } catch (error) {
     const { code = messageOf(error) } = error as NodeJS.ErrnoException;
-    throw new LockError("invalid", `cannot read ${what}: ${code}`);
+    // Docker's `--env-file` keeps the quotes that a shell would remove.
+    const hint = /["']$/.test(path) ? "; the value has literal quotes: remove them" : "";
+    throw new LockError("invalid", `cannot read ${what}: ${code}${hint}`);
   }
 }

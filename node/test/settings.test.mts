@@ -8,6 +8,7 @@ import { Client, type ClientOptions } from "lockservice";
 import { loadToken } from "../src/credentials";
 import { settingsOf } from "../src/settings";
 import { PACKAGE, temporaryDirectory } from "./support/programs.mjs";
+import { freeAddresses } from "./support/servers.mjs";
 
 test("an option overrides its variable, and an empty variable is unset", () => {
   const env = {
@@ -32,6 +33,14 @@ test("the defaults are those of the manual", () => {
   assert.equal(settingsOf({ leaseMs: 3_600_000 }, {}).timing.renewalInterval, 2500);
 });
 
+test("an address at which nothing listens brings a hint at --http", async () => {
+  const socket = join(temporaryDirectory(), "socket");
+  for (const urls of [`http://${String(await freeAddresses(1))}`, `unix:${socket}`]) {
+    await using locks = new Client({ urls, timeoutMs: 3000 });
+    await assert.rejects(locks.acquire("x"), { code: "unavailable", message: /with --http/ });
+  }
+});
+
 test("a wrong setting is named at once, and no secret with it", () => {
   const [garbage, empty] = [join(PACKAGE, "package.json"), join(temporaryDirectory(), "empty")];
   writeFileSync(empty, "");
@@ -50,7 +59,9 @@ test("a wrong setting is named at once, and no secret with it", () => {
     [{ tls: { cert: garbage } }, /needs both/],
     [{ tls: { rejectUnauthorized: false } }, /unknown option/],
     [{ tls: { ca: "-----BEGIN SECRET" } }, /must be the path of a file/],
-    [{ tls: { ca: "missing.pem" } }, /cannot read .*missing.pem: ENOENT/],
+    [{ tls: { ca: "missing.pem" } }, /cannot read .*missing.pem: ENOENT$/],
+    [{ tls: { ca: `"${garbage}"` } }, /ENOENT; the value has literal quotes/],
+    [{ accessTokenFile: "'SECRET'" }, /ENOENT; the value has literal quotes/],
     [{ tls: { ca: garbage } }, /cannot load .*package.json: expected PEM/],
     [{ tls: { cert: empty, key: empty } }, /a file is empty/],
     [{ accessTokenFile: "SECRET" }, /cannot read the file of the access token/],

@@ -4,6 +4,7 @@ use std::ffi::{OsStr, OsString};
 
 use clap::builder::Resettable;
 use clap::error::ErrorKind;
+use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, Error, FromArgMatches, Parser};
 
 /// Variables with their former names, which still work.
@@ -14,8 +15,25 @@ const TRIMMED: [&str; 7] = [
     "ADDR", "COUNT", "DURATION", "FILTER", "FORMAT", "MODE", "SIZE",
 ];
 
+/// The value of an option, as it was written.
+#[derive(Debug)]
+pub(super) struct Setting {
+    /// The long name of the option, without its dashes.
+    pub(super) option: String,
+    /// What the help calls the value, such as `DURATION`.
+    pub(super) value_name: String,
+    pub(super) text: String,
+    /// The variable that has supplied the value, if one has.
+    pub(super) variable: Option<String>,
+}
+
 /// Parses the command line of this process.
 pub(super) fn parse<C: Parser>() -> Result<C, Error> {
+    parse_with_settings().map(|(cli, _)| cli)
+}
+
+/// Parses the command line of this process, and also returns how its options were written.
+pub(super) fn parse_with_settings<C: Parser>() -> Result<(C, Vec<Setting>), Error> {
     let line: Vec<_> = std::env::args_os().collect();
     parse_line(C::command(), &line)
 }
@@ -24,10 +42,35 @@ pub(super) fn parse<C: Parser>() -> Result<C, Error> {
 pub(super) fn parse_line<C: FromArgMatches>(
     mut command: Command,
     line: &[OsString],
-) -> Result<C, Error> {
+) -> Result<(C, Vec<Setting>), Error> {
     let mut matches = matches(command.clone(), line)
         .map_err(|error| plain_usage(error, command.clone(), line))?;
-    C::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
+    let settings = settings(&command, &matches);
+    let cli = C::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))?;
+    Ok((cli, settings))
+}
+
+/// Lists the options that have a value, including those of the chosen subcommands.
+fn settings(command: &Command, matches: &ArgMatches) -> Vec<Setting> {
+    let setting = |arg: &Arg| {
+        let id = arg.get_id().as_str();
+        let text = matches.try_get_raw(id).ok()??.next()?;
+        let is_variable = matches.value_source(id) == Some(ValueSource::EnvVariable);
+        let variable = arg.get_env().filter(|_| is_variable);
+        Some(Setting {
+            option: arg.get_long()?.to_owned(),
+            value_name: arg.get_value_names()?.first()?.to_string(),
+            text: text.to_string_lossy().into_owned(),
+            variable: variable.map(|name| name.to_string_lossy().into_owned()),
+        })
+    };
+    let mut all: Vec<_> = command.get_arguments().filter_map(setting).collect();
+    if let Some((name, matches)) = matches.subcommand()
+        && let Some(command) = command.find_subcommand(name)
+    {
+        all.extend(settings(command, matches));
+    }
+    all
 }
 
 /// Matches a command line.

@@ -28,5 +28,6 @@ mod recheck;
 mod records;
 mod signals;
 mod text;
+mod units;
 mod usage;
 mod view;

@@ -43,13 +43,14 @@ use self::lazy_client::{Failure, LazyClient, NOBODY_LISTENS};
 use self::shell::{Executor, ShellError};
 use self::survey::{Wait, survey};
 use super::cluster::{ClientTlsOptions, Cluster};
-use super::environment;
+use super::environment::parse_with_settings;
 use super::escape::escaped;
 use super::exit::{self, Exit, block_on, complain};
 use super::lockd;
 use super::manual;
 use super::output::answer::{self, Unwritten};
 use super::signals::StopSignals;
+use super::units;
 use super::view::status::ClusterStatus;
 use super::view::table::terminal_width;
 use lockservice::clerk::ServerReport;
@@ -68,7 +69,10 @@ pub fn main() -> ExitCode {
     if let Some(code) = run::subprocess_main() {
         return code;
     }
-    exit::main("lockc", environment::parse, |cli| {
+    exit::main("lockc", parse_with_settings, |(cli, settings)| {
+        for warning in units::warnings(&settings) {
+            complain("lockc", &format_args!("warning: {warning}"));
+        }
         block_on("lockc", run(cli))
     })
 }

@@ -41,6 +41,7 @@ use super::cluster::network;
 use super::exit::{self, Exit, block_on, complain};
 use super::options::print_completions;
 use super::signals::StopSignals;
+use super::units;
 use lockservice::administration;
 use lockservice::server::{BindError, Gateway, Server};
 use lockservice::transport::{Addr, Network};
@@ -71,6 +72,9 @@ fn run(cli: &Cli) -> Exit {
         } else {
             Exit::Usage
         };
+    }
+    for warning in units::warnings(&cli.settings) {
+        tracing::warn!("{warning}");
     }
     let temporary = match cli.is_ephemeral().then(tempfile::tempdir).transpose() {
         Ok(temporary) => temporary,
@@ -107,7 +111,9 @@ fn prepare(cli: &Cli, data_dir: Option<&Path>) -> Result<(Vec<ServerOptions>, Tr
     {
         return Err(fail(&format!("{error}{}", hint(&error)), Exit::Usage));
     }
-    let trust = cli.trust().map_err(|error| fail(&error, error.exit()))?;
+    let trust = cli
+        .trust()
+        .map_err(|error| fail(&cli.explain(&error), error.exit()))?;
     for server in &mut servers {
         *server.trust() = trust.trust();
     }

@@ -8,11 +8,13 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use super::escape::escaped;
 use super::text::abridged;
+use super::units::{DURATION_NAMES, has_months};
+use lockservice::settings::MONTHS_HINT;
 
 /// The most columns of an argument that an error repeats: enough to find it.
 const LONGEST_ECHO: usize = 60;
 
-/// Shortens what an error repeats of the command line, and explains errors of numbers.
+/// Shortens what an error repeats of the command line, and explains errors of numbers and units.
 pub(super) fn legible(mut error: Error) -> Error {
     let echoed: Vec<_> = error.context().filter_map(shortened).collect();
     for (kind, text) in echoed {
@@ -25,7 +27,7 @@ pub(super) fn legible(mut error: Error) -> Error {
         let shown = ContextValue::Strings(shown.cloned().collect());
         error.insert(ContextKind::ValidSubcommand, shown);
     }
-    match number(&error) {
+    match explained(&error) {
         Some(message) => Error::raw(ErrorKind::ValueValidation, message),
         None => error,
     }
@@ -51,24 +53,32 @@ fn shortened((kind, value): (ContextKind, &ContextValue)) -> Option<(ContextKind
     (is_echo && short != *text).then_some((kind, short))
 }
 
-/// Returns a message for an invalid number. That of the standard library does not say what is
-/// valid.
-fn number(error: &Error) -> Option<String> {
-    let why: &ParseIntError = error.source()?.downcast_ref()?;
-    let expected = match why.kind() {
-        IntErrorKind::Zero => "it must be at least 1",
-        IntErrorKind::PosOverflow | IntErrorKind::NegOverflow => "the number is out of range",
-        _ => "it must be a whole number",
-    };
+/// Returns a better message for an invalid number, or for a duration with the unit `M`.
+fn explained(error: &Error) -> Option<String> {
     let text = |kind| match error.get(kind) {
         Some(ContextValue::String(text)) => Some(text.as_str()),
         _ => None,
     };
     let value = text(ContextKind::InvalidValue)?;
     let arg = text(ContextKind::InvalidArg)?;
+    let why = error.source()?;
+    let expected = if has_months(value) && DURATION_NAMES.iter().any(|name| arg.contains(name)) {
+        format!("{why} ({MONTHS_HINT})")
+    } else {
+        expected_number(why.downcast_ref()?).to_owned()
+    };
     Some(format!(
         "invalid value '{value}' for '{arg}': {expected}\n\nFor more information, try '--help'.\n"
     ))
+}
+
+/// Says what is valid, which the message of the standard library does not.
+const fn expected_number(why: &ParseIntError) -> &'static str {
+    match why.kind() {
+        IntErrorKind::Zero => "it must be at least 1",
+        IntErrorKind::PosOverflow | IntErrorKind::NegOverflow => "the number is out of range",
+        _ => "it must be a whole number",
+    }
 }
 
 #[cfg(test)]

@@ -119,7 +119,7 @@ pub enum DialError {
     #[error(transparent)]
     Rejected(Rejection),
     /// Another service listens there.
-    #[error("not a lockservice server")]
+    #[error("not a lockservice server, or its --http or --admin port")]
     NotALockServer,
 }
 

@@ -69,6 +69,20 @@ impl Versions {
         newest: 19,
     };
 
+    /// Logs that the replicated state requires `version` from now on, and whom that excludes.
+    #[cfg(feature = "server")]
+    pub(crate) fn log_required(version: u16) {
+        let release = match version {
+            13 => "0.2.0",
+            16 => "0.6.0",
+            _ => env!("CARGO_PKG_VERSION"),
+        };
+        tracing::info!(
+            version,
+            "enabled new features: servers older than {release} can no longer join"
+        );
+    }
+
     /// Returns the newest version that both sides speak, if there is one.
     pub(crate) fn newest_common(self, other: Self) -> Option<u16> {
         let newest = self.newest.min(other.newest);

@@ -41,7 +41,7 @@ pub enum AddrError {
     #[error("`{0}` has no valid port: expected a number from 0 to 65535")]
     BadPort(String),
     /// The host has colons, or brackets around anything but an IPv6 address.
-    #[error("`{0}` has no valid host: an IPv6 address must be in brackets, as in [::1]:5100")]
+    #[error("`{0}` has no valid host: {advice}", advice = host_advice(.0))]
     BadHost(String),
     /// The list is empty.
     #[error("the list of servers is empty: expected addresses separated by commas")]
@@ -58,6 +58,17 @@ pub enum AddrError {
     /// The address has a comma, which separates the addresses of a list.
     #[error("the address `{0}` must not contain a comma")]
     Comma(Addr),
+}
+
+/// Says how to correct an address whose host is invalid. A list with a wrong separator has such a
+/// host, as only its last colon counts.
+fn host_advice(text: &str) -> &'static str {
+    let items = text.split(|it: char| it.is_whitespace() || it == ';');
+    if items.filter(|item| item.contains(':')).count() > 1 {
+        "found several addresses; a list must be separated by commas"
+    } else {
+        "an IPv6 address must be in brackets, as in [::1]:5100"
+    }
 }
 
 impl FromStr for Addr {

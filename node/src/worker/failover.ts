@@ -289,7 +289,12 @@ class Failover {
   }
 
   #describe(): string {
-    return Array.from(this.#causes, ([server, cause]) => `; ${server.url}: ${cause}`).join("");
+    const causes = Array.from(this.#causes, ([server, cause]) => `; ${server.url}: ${cause}`);
+    const isRefused = (cause: string) => /connect (ECONNREFUSED|ENOENT)/.test(cause);
+    if (causes.length > 0 && causes.every(isRefused)) {
+      causes.push("; check that `lockd` runs there, with --http");
+    }
+    return causes.join("");
   }
 
   readonly #giveUp = (): void => {

@@ -71,7 +71,7 @@ struct Names {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("expected a DNS name or an IP address, without a port")]
+#[error("expected a DNS name or an IP address, without a port; a list must be separated by commas")]
 struct HostError;
 
 fn host(text: &str) -> Result<String, HostError> {

@@ -65,6 +65,9 @@ fn hint(error: &Error) -> String {
         Some(Unavailable::Unanswered { attempts, .. }) if needs_tls(attempts) => {
             "; set --tls-cert, --tls-key and --tls-ca".to_owned()
         }
+        _ if matches!(error, Error::Call(CallError::Owned { .. })) => {
+            "; `lockc show` names the owner, and `lockc break` takes the lock from it".to_owned()
+        }
         _ => String::new(),
     }
 }

@@ -21,15 +21,19 @@ pub(super) enum OncePerError {
     Duration(#[from] PeriodError),
     #[error(transparent)]
     Schedule(#[from] ScheduleError),
+    #[error("expected a duration or a schedule; did you mean `{0}`?")]
+    BareNickname(String),
 }
 
 impl OncePer {
     pub(super) fn parse(text: &str) -> Result<Self, OncePerError> {
         let may_be_schedule = text.contains(['*', '@']) || text.split_whitespace().count() >= 5;
+        let nickname = format!("@{}", text.trim().to_lowercase());
         match (Schedule::parse(text), jobs::period(text)) {
             (Ok(schedule), _) => Ok(Self::Schedule(schedule)),
             (_, Ok(length)) => Ok(Self::Duration(length)),
             (Err(error), _) if may_be_schedule => Err(error.into()),
+            _ if Schedule::parse(&nickname).is_ok() => Err(OncePerError::BareNickname(nickname)),
             (_, Err(error)) => Err(error.into()),
         }
     }

@@ -23,6 +23,7 @@ use super::reload::TrustFiles;
 use super::tls::{self, OpenError, ServerTlsOptions};
 use crate::access::PolicyFileError;
 use crate::cluster::{TlsOptionError, TlsOptions};
+use crate::environment::Setting;
 use crate::exit::Exit;
 use crate::options::{self, ClusterOptions};
 use lockservice::config::Limits;
@@ -44,17 +45,23 @@ const PAIR_EXAMPLES: &str = "\
 Examples:
   export LOCK_SERVERS=10.0.0.1:5100,10.0.0.2:5100
   export LOCK_ISOLATION_ADDRESS=10.0.0.254:9
+  lockc cert init tls                  once; copy each server's files to it
+  IP=10.0.0.1                          on each machine, its own address
+  export LOCK_TLS_CERT=tls/$IP.pem LOCK_TLS_KEY=tls/$IP-key.pem
+  export LOCK_TLS_CA=tls/ca.pem
   lockd primary                        on 10.0.0.1
   lockd backup                         on 10.0.0.2
-  lockd primary --listen 0.0.0.0:5100  bind another address than the listed one
 
 Restart a failed server with the same command line: it rejoins as backup.";
 
 const MEMBER_EXAMPLES: &str = "\
 Examples:
   export LOCK_SERVERS=10.0.0.1:5100,10.0.0.2:5100,10.0.0.3:5100
-  lockd member --data-dir /var/lib/lockd --listen 10.0.0.1:5100 --bootstrap
-                                       on each machine, with its own address
+  lockc cert init tls                  once; copy each server's files to it
+  IP=10.0.0.1                          on each machine, its own address
+  export LOCK_TLS_CERT=tls/$IP.pem LOCK_TLS_KEY=tls/$IP-key.pem
+  export LOCK_TLS_CA=tls/ca.pem
+  lockd member --data-dir /var/lib/lockd --listen $IP:5100 --bootstrap
 
 Restart a failed member with the same data directory. If that is lost, replace
 the member with `lockc members remove` and `lockc members add`.";
@@ -99,6 +106,9 @@ pub(crate) struct Cli {
     pub(super) config: ConfigOptions,
     #[command(subcommand)]
     pub(super) command: Command,
+    /// How the options were written.
+    #[arg(skip)]
+    pub(super) settings: Vec<Setting>,
 }
 
 /// The server that a process runs.
@@ -367,6 +377,26 @@ impl Cli {
             access: options.access.load()?,
             tls: options.tls.load(&self.tls, address)?,
         })
+    }
+
+    /// Describes an error of [`Self::trust`], with the variables that have named the files. A shell
+    /// that was set up for a client overrides the server's configuration file unnoticed.
+    pub(super) fn explain(&self, error: &TrustError) -> String {
+        let prefix = match error {
+            TrustError::Tls(_) if !self.is_dev() => "tls",
+            TrustError::Access(_) => "access",
+            _ => return error.to_string(),
+        };
+        let settings = self
+            .settings
+            .iter()
+            .filter(|it| it.option.starts_with(prefix));
+        let variables: Vec<_> = settings.filter_map(|it| it.variable.as_deref()).collect();
+        if variables.is_empty() {
+            return error.to_string();
+        }
+        let variables = variables.join(", ");
+        format!("{error}; the environment, which overrides a configuration file, sets {variables}")
     }
 
     /// Checks who can reach the servers at `addresses`, and what they have to prove.

@@ -20,6 +20,7 @@ use super::{hint, isolation, prepare};
 use crate::escape::escaped;
 use crate::exit::{Exit, block_on, complain};
 use crate::output::answer;
+use crate::units;
 use lockservice::server::BindError;
 use lockservice::transport::{Addr, Network as _, SystemNetwork};
 
@@ -52,6 +53,9 @@ enum CheckError {
 
 /// Checks the server of the command line, and prints what it finds.
 pub(super) fn run(cli: &Cli) -> Exit {
+    for warning in units::warnings(&cli.settings) {
+        complain("lockd", &format_args!("warning: {warning}"));
+    }
     let Ok((servers, trust)) = prepare(cli, None) else {
         return Exit::Usage;
     };

@@ -29,7 +29,7 @@ pub(super) fn parse() -> Result<Cli, Error> {
     // If even the lenient parser rejects the command line, no configuration file could make it
     // valid, so the error is reported without reading one. `--help` takes this path too.
     let Some(given) = matches(lenient(command.clone()), &line).ok() else {
-        return parse_line(command, &line);
+        return parse_cli(command, &line);
     };
     let role = match given.subcommand() {
         Some(("check", check)) => check.subcommand_name(),
@@ -37,7 +37,7 @@ pub(super) fn parse() -> Result<Cli, Error> {
     };
     let path = given.get_one::<OsString>("config").map(Path::new);
     let Some(path) = path.filter(|_| !matches!(role, Some("completions" | "demo"))) else {
-        return parse_line(command, &line);
+        return parse_cli(command, &line);
     };
     let file = match role {
         Some("dev") => Err(ConfigError::Dev),
@@ -51,8 +51,14 @@ pub(super) fn parse() -> Result<Cli, Error> {
         let check = check.filter(|_| given.subcommand().is_some());
         line.insert(1 + check.unwrap_or(0), (&file.role).into());
     }
-    let mut cli: Cli = parse_line(file.set_defaults(command), &line)?;
+    let mut cli = parse_cli(file.set_defaults(command), &line)?;
     cli.config.file = Some(file);
+    Ok(cli)
+}
+
+fn parse_cli(command: Command, line: &[OsString]) -> Result<Cli, Error> {
+    let (mut cli, settings) = parse_line::<Cli>(command, line)?;
+    cli.settings = settings;
     Ok(cli)
 }
 

@@ -183,3 +183,15 @@ async fn a_failover_is_logged_once_with_its_cause() {
     let expected = "failed over from=memory:a to=memory:b cause=connection lost before the reply";
     assert_eq!(log.take(), [expected]);
 }
+
+#[test]
+fn a_timeout_in_months_is_logged_unless_the_unit_is_spelled_out() {
+    let (log, _guard) = Log::keep(Level::WARN);
+    for value in ["5m", "5M", "5months"] {
+        let look_up = |name| (name == "LOCK_TIMEOUT").then(|| value.into());
+        assert!(ClerkBuilder::from_variables(look_up).is_ok(), "{value}");
+    }
+    let lines = log.take();
+    assert_eq!(lines.len(), 1, "{lines:?}");
+    assert!(lines[0].contains("LOCK_TIMEOUT=5M: `M` means months"));
+}

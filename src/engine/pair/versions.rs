@@ -25,10 +25,7 @@ impl PairVersions {
     pub(super) fn set_required(&self, required: Option<u16>) {
         let version = required.unwrap_or_default();
         if self.required.swap(version, Ordering::Relaxed) < version {
-            tracing::info!(
-                version,
-                "enabled new features: older releases can no longer join"
-            );
+            Versions::log_required(version);
         }
     }
 

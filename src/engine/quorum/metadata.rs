@@ -179,10 +179,7 @@ impl MetadataStore {
         let raise = move |it: &mut KnownVersions| it.required = it.required.max(version);
         self.store_versions(raise).await?;
         self.known.send_modify(raise);
-        tracing::info!(
-            version,
-            "enabled new features: older releases can no longer join"
-        );
+        Versions::log_required(version.unwrap_or_default());
         Ok(())
     }
 

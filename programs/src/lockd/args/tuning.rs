@@ -67,7 +67,9 @@ pub(super) struct ElectionOptions {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Timing and limits")]
 pub(super) struct LimitOptions {
-    /// How long a client's session outlives its last request
+    /// How long a session without a lease outlives its last request
+    ///
+    /// Plain `lock` and `unlock` use such a session. One with a lease ends with that lease.
     #[arg(
         long,
         alias = "record-ttl", // Earlier versions call the option by this name.
@@ -80,9 +82,12 @@ pub(super) struct LimitOptions {
     session_ttl: Duration,
     /// How long a stopping server may take to move its clients to other servers; 0 for no time
     ///
-    /// A server with up to 200 clients stops at once. Thousands of clients need about 25s, or they
-    /// may lose their locks. Let the service manager wait 15s longer than this before it kills the
-    /// server. The default fits the 10s of Docker, unless a disk stalls.
+    /// A server with up to 200 clients skips this step. Thousands of clients need about 25s, or
+    /// they may lose their locks. Let the service manager wait 15s longer than this before it kills
+    /// the server. The default fits the 10s of Docker, unless a disk stalls.
+    ///
+    /// Apart from this, a server with the only copy of a pair's locks waits up to 4s for a peer
+    /// that has just left.
     #[arg(
         long,
         value_name = "DURATION",

@@ -156,6 +156,10 @@ impl ConfigFile {
             let at = key.span();
             let key = key.into_inner();
             let value = value.into_inner().into_text();
+            // A template writes an empty list if it has no items.
+            if value.trim().is_empty() && settable.is_optional_list(&key) {
+                continue;
+            }
             let checked = settable.check(&role, &key, &value);
             checked.map_err(|refusal| (at, refusal.into()))?;
             values.insert(key, value);

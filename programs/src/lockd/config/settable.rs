@@ -62,6 +62,12 @@ impl Settable {
         named.filter(|(key, ..)| *key != "config")
     }
 
+    /// Whether the option takes any number of values, including none.
+    pub(super) fn is_optional_list(&self, key: &str) -> bool {
+        self.options()
+            .any(|(other, option, _)| other == key && option.get_value_delimiter().is_some())
+    }
+
     /// Checks that a server with this role may have this value.
     pub(super) fn check(&self, role: &str, key: &str, value: &str) -> Result<(), SettingError> {
         if key == "alone" {

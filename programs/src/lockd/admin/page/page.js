@@ -239,7 +239,7 @@ const showLocks = ({ locks, truncated }) => {
     const isPartial = lock.holders.length >= LISTED_HOLDERS;
     const count = isPartial ? `at least ${others.length}` : others.length;
     const more = others.length ? ` and ${count} more` : "";
-    const holder = first ? who(first) + more : prose("nobody, by `lock`");
+    const holder = first ? who(first) + more : prose("unowned, until `lockc unlock`");
     return keyed(lock.name, lockRow([
       opener(lock.name), lock.waiters, holder, first?.value && abridged(first.value),
       usage(lock.holders, isPartial) ?? first?.mode, since(first?.since), first?.token,

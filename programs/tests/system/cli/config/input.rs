@@ -64,3 +64,62 @@ async fn the_former_name_of_a_variable_counts_unless_the_new_one_is_set() {
         );
     }
 }
+
+#[tokio::test]
+async fn an_empty_list_of_isolation_addresses_means_none() {
+    for (config, expected) in [
+        ("role = 'primary'\nisolation-address = []", 0),
+        ("role = 'backup'\nisolation-address = ''", 0),
+        (
+            "role = 'member'\ndata-dir = 'd'\nlisten = 'unix:a'\nisolation-address = []",
+            0,
+        ),
+        ("role = 'primary'\nservers = []", 2),
+        ("role = 'primary'\naccess = ''", 2),
+    ] {
+        let place = TestDir::new(config);
+        let (code, _, said) = place.ends(&["check", "--config", "lockd.toml"]).await;
+        assert_eq!(code, Some(expected), "{config}: {said}");
+    }
+}
+
+#[tokio::test]
+async fn an_implausible_unit_brings_a_warning_from_the_check_and_in_the_log() {
+    for (line, hint) in [
+        ("peer-timeout = 100", Some("write 100ms or 100s")),
+        ("slow = '500'", Some("write 500ms or 500s")),
+        ("session-ttl = '10M'", Some("`M` means months")),
+        ("peer-timeout = 99\nslow = '500s'", None),
+        ("session-ttl = 600\nmax-memory = '512M'", None),
+    ] {
+        let place = TestDir::new(&format!("role = 'primary'\nlog = 'json'\n{line}"));
+        let (code, _, said) = place.ends(&["check", "--config", "lockd.toml"]).await;
+        assert_eq!(
+            (code, said.is_empty()),
+            (Some(0), hint.is_none()),
+            "{line}: {said}"
+        );
+        let Some(hint) = hint else { continue };
+        assert!(said.contains(hint), "{said}");
+        let mut lockd = Program::start(place.lockd(&["--config", "lockd.toml"]));
+        let log = log_until(&mut lockd, "listens on").await;
+        assert!(log.starts_with('{') && log.contains(hint), "{log}");
+    }
+}
+
+#[tokio::test]
+async fn a_variable_that_overrides_the_file_is_named_with_its_error() {
+    let place = TestDir::new("role = 'primary'\ntls-cert = 'c'\ntls-key = 'k'\ntls-ca = 'a'");
+    for (variable, option, is_named) in [
+        ("LOCK_TLS_CERT", None, true),
+        ("LOCK_TLS_CERT", Some("--tls-cert=c"), false),
+        ("LOCK_ACCESS", None, true),
+        ("LOCK_AUDIT", None, false),
+    ] {
+        let mut lockd = place.lockd(&["check", "--config", "lockd.toml"]);
+        lockd.env(variable, "other").args(option);
+        let ended = Program::start(lockd).ended().await;
+        assert_eq!(ended.code, Some(2));
+        assert_eq!(ended.stderr.contains(variable), is_named, "{ended:?}");
+    }
+}
