@@ -251,7 +251,7 @@ fn hint(error: &BindError) -> &'static str {
         BindError::NotAPair { .. } => return "; set the same two in --servers on both",
         BindError::Unreachable { .. } => return "; name one with --advertise",
         BindError::Bootstrap { .. } => return "; set the same --servers on each member",
-        BindError::IsolationAddress { .. } => return "; name a router, for example",
+        BindError::IsolationAddress { .. } => return "; name a closed port there",
         _ => return "",
     };
     match source.kind() {

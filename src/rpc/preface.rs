@@ -119,7 +119,7 @@ pub enum DialError {
     #[error(transparent)]
     Rejected(Rejection),
     /// Another service listens there.
-    #[error("not a lockservice server, or its --http or --admin port")]
+    #[error("not a lockservice server, unless this is its --http or --admin port")]
     NotALockServer,
 }
 

@@ -62,7 +62,8 @@ impl ServerBuilder {
     /// nothing, even to clients on its own host. If the peer's host and all addresses are away, it
     /// serves nobody until one returns.
     ///
-    /// The server sends no bytes there. Name a router, or a closed port, and do so at both servers.
+    /// The server sends no bytes there. Name a closed port, and do so at both servers. Never name
+    /// a router between the servers, as it may answer while it forwards nothing.
     /// [`bind`](Self::bind) refuses an address of either server's host, but looks up no name for
     /// that.
     pub fn isolation_address(mut self, addr: Addr) -> Self {

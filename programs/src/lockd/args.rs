@@ -177,8 +177,9 @@ pub(super) struct ServeOptions {
     /// A third machine, by which this server finds out that it is cut off
     ///
     /// The server replaces a silent peer only while this address or the peer's host accepts or
-    /// refuses TCP connections. It sends nothing there, so name a router or a closed port. Repeat
-    /// the option, or use commas, for several addresses: one answer suffices.
+    /// refuses TCP connections. It sends nothing there, so name a closed port. Never name a router
+    /// between the servers, as it may answer while it forwards nothing. Repeat the option, or use
+    /// commas, for several addresses: one answer suffices.
     #[arg(
         long,
         value_name = "ADDR",

@@ -16,7 +16,7 @@ const START_LOOK_UP_TIMEOUT: Duration = Duration::from_millis(500);
 /// Why a server cannot have a value of the option.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum OptionError {
-    #[error("expected HOST:PORT of a third machine, such as a router")]
+    #[error("expected HOST:PORT of a third machine")]
     NotTcp,
     #[error(transparent)]
     Address(AddrError),
