@@ -170,6 +170,13 @@ check_fencing() {
     target/pypi/bin/python scripts/check-fencing
 }
 
+# Runs the manual's configuration for HAProxy. Its jobs must renew in real time, so the tests run
+# one at a time.
+check_haproxy() {
+    install_haproxy || { skip "the configuration for HAProxy is not tested: no haproxy" && return; }
+    cargo test --locked --test hosts -- --ignored --test-threads=1 haproxy
+}
+
 # Tests the Python package, and checks its Python half.
 check_python() {
     local bin version root venv=${CARGO_TARGET_DIR:-$PWD/target}/python/venv
@@ -369,6 +376,7 @@ step() {
         contract) check_contract ;;
         loads) tests/loads/run check ;;
         fencing) check_fencing ;;
+        haproxy) check_haproxy ;;
         extras) check_extras ;;
         monitoring) check_monitoring ;;
         openapi) check_generated_client ;;

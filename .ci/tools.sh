@@ -85,3 +85,16 @@ install_promtool() {
             dpkg-deb --extract prometheus_*.deb prometheus && rm prometheus_*.deb
     )
 }
+
+# The same for HAProxy. The libraries that it needs are installed, as they start nothing.
+install_haproxy() {
+    PATH=$PWD/target/haproxy/usr/sbin:$PATH
+    haproxy -v &>/dev/null && return
+    ((EUID == 0)) && command -v apt-get >/dev/null && apt-get -qq update || return
+    (
+        rm -rf target/haproxy && mkdir -p target/haproxy && cd target/haproxy &&
+            apt-get -qq -o APT::Sandbox::User=root download haproxy &&
+            apt-get -qq satisfy -y "$(dpkg-deb --field haproxy_*.deb Depends)" >/dev/null &&
+            dpkg-deb --extract haproxy_*.deb .
+    )
+}

@@ -61,7 +61,7 @@ jobs:
       # The cache keeps only Cargo's files, so it would restore broken copies of installed tools.
       - name: Prepare the cache
         run: |
-          sudo rm -rf target/{conda,nginx,prometheus,public-api-*,pypi,python/venv}
+          sudo rm -rf target/{conda,haproxy,nginx,prometheus,public-api-*,pypi,python/venv}
           sudo chown --recursive "$USER" . ~/.cargo
 
   # The one status for a branch rule to require. A job that is skipped would count as passed.

@@ -1,4 +1,6 @@
-//! Clerks that reach a cluster only through a load balancer.
+//! Clerks that reach a cluster only through a load balancer that closes no connections.
+//!
+//! `programs/tests/hosts/haproxy.rs` runs the configuration of the manual, which closes them.
 
 use std::future::pending;
 use std::io;
@@ -7,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lockservice::administration::Command;
+use lockservice::config::LONGEST_WAIT;
 use lockservice::service::{Obstacle, RoleName, ServerStatus};
 use lockservice::testkit::{Cluster, ClusterOptions, Proxy};
 use lockservice::transport::{Addr, BoxFuture, Listener, Network, Stream};
@@ -203,39 +206,6 @@ async fn a_member_notices_its_removal_at_once_while_another_one_is_unreachable()
     }
 }
 
-/// Whether a lock comes to be at risk when its member is cut off. The balancer calls
-/// `on_marked_down` after three checks, 500 ms apart, as in the manual's configuration.
-async fn is_at_risk_after_cut(setup: Setup, on_marked_down: fn(&Proxy)) -> bool {
-    let scene = Scene::new(setup).await;
-    let guard = scene.clerk.acquire("x").await.expect("it is free");
-    // The cut comes shortly before a renewal, when the least of the lease is left.
-    sleep(2 * SECOND).await;
-    scene.cut_off(Proxy::blackhole);
-    let balancing = async {
-        scene.check_health(3 * SECOND / 2).await;
-        on_marked_down(scene.cluster.front(scene.member));
-        sleep(setup.lease).await;
-    };
-    let at_risk = async {
-        while guard.state() == GuardState::Held {
-            sleep(SECOND / 100).await;
-        }
-    };
-    tokio::select! {
-        () = at_risk => true,
-        () = balancing => false,
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_cut_puts_no_lock_at_risk_if_the_balancer_closes_its_connection() {
-    for setup in [AT_FOLLOWER, AT_LEADER] {
-        assert!(!is_at_risk_after_cut(setup, Proxy::cut).await, "{setup:?}");
-    }
-    let control = is_at_risk_after_cut(AT_FOLLOWER, |_| {}).await;
-    assert!(control, "a connection that stays puts the lock at risk");
-}
-
 async fn assert_recovery_from(fault: impl Fn(&Scene)) {
     for setup in [AT_FOLLOWER, AT_LEADER] {
         for timeout in [SECOND, 10 * SECOND, 60 * SECOND] {
@@ -290,4 +260,19 @@ async fn a_connection_stays_while_the_balancer_accepts_no_other() {
     scene.call_without_majority().await;
     let dials = scene.balancer.dials.load(Relaxed);
     assert!((2..30).contains(&dials), "{dials}");
+}
+
+#[test]
+fn the_manuals_timeouts_for_haproxy_outlast_the_longest_http_wait() {
+    let page = include_str!("../../docs/load-balancers.md");
+    for setting in ["    timeout client ", "    timeout server "] {
+        let values: Vec<_> = page
+            .lines()
+            .filter_map(|it| it.strip_prefix(setting))
+            .collect();
+        assert_eq!(values.len(), 1, "{setting}");
+        let minutes = values[0].strip_suffix('m').and_then(|it| it.parse().ok());
+        let timeout = Duration::from_mins(minutes.expect("whole minutes"));
+        assert!(timeout > LONGEST_WAIT, "{setting}");
+    }
 }

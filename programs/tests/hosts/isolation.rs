@@ -51,7 +51,7 @@ fn peer(host: Host) -> Host {
     if host == Host::A { Host::B } else { Host::A }
 }
 
-fn let_pass(lan: &Lan, time: Duration) {
+pub(crate) fn let_pass(lan: &Lan, time: Duration) {
     lan.visit(Host::C, async || sleep(time).await);
 }
 

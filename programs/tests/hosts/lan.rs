@@ -93,10 +93,12 @@ pub(crate) enum Host {
     C,
     /// Of clients behind a proxy.
     D,
+    /// Exists only after [`Lan::add`].
+    E,
 }
 
 impl Host {
-    const ALL: [Self; 4] = [Self::A, Self::B, Self::C, Self::D];
+    const INITIAL: [Self; 4] = [Self::A, Self::B, Self::C, Self::D];
 
     pub(crate) const fn name(self) -> &'static str {
         match self {
@@ -104,6 +106,7 @@ impl Host {
             Self::B => "b",
             Self::C => "c",
             Self::D => "d",
+            Self::E => "e",
         }
     }
 
@@ -113,11 +116,12 @@ impl Host {
             Self::B => "10.77.0.2",
             Self::C => "10.77.0.3",
             Self::D => "10.77.0.4",
+            Self::E => "10.77.0.5",
         }
     }
 }
 
-/// Four hosts on a network of their own, and what runs on them.
+/// Hosts on a network of their own, and what runs on them.
 pub(crate) struct Lan {
     prefix: String,
     directory: TempDir,
@@ -141,7 +145,7 @@ impl Lan {
         static NUMBER: AtomicU32 = AtomicU32::new(0);
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
         let prefix = format!("lsv-{}-{number}", std::process::id());
-        let namespaces = ["a", "b", "c", "d", "switch"].map(|name| format!("{prefix}-{name}"));
+        let namespaces = ["a", "b", "c", "d", "e", "switch"].map(|name| format!("{prefix}-{name}"));
         let janitor = Command::new("setsid")
             .args(["sh", "-c", JANITOR, "janitor"])
             .args(&namespaces)
@@ -167,37 +171,48 @@ impl Lan {
             ],
         );
         run("ip", &["-n", &switch, "link", "set", "sw0", "up"]);
-        for host in Host::ALL {
-            let port = format!("port-{}", host.name());
-            let ns = self.namespace(host.name());
-            run("ip", &["netns", "add", &ns]);
-            run("ip", &["-n", &ns, "link", "set", "lo", "up"]);
-            let veth = ["-n", &switch, "link", "add", &port, "type", "veth"];
-            run(
-                "ip",
-                &[&veth[..], &["peer", "name", "eth0", "netns", &ns]].concat(),
-            );
-            run(
-                "ip",
-                &["-n", &switch, "link", "set", &port, "master", "sw0", "up"],
-            );
-            // Each TCP segment is a packet of its own, as on a wire, so that filters see the true
-            // packet lengths.
-            run(
-                "ip",
-                &["-n", &ns, "link", "set", "eth0", "gso_max_segs", "1"],
-            );
-            // The address has no subnet prefix. With one, glibc would sort the addresses of a name
-            // by their distance within the subnet.
-            run("ip", &["-n", &ns, "addr", "add", host.ip(), "dev", "eth0"]);
-            run("ip", &["-n", &ns, "link", "set", "eth0", "up"]);
-            run(
-                "ip",
-                &["-n", &ns, "route", "add", "10.77.0.0/24", "dev", "eth0"],
-            );
-            self.set_names(host, "10.77.0.1 a\n10.77.0.2 b\n");
-            fs::write(self.file(host, "resolv"), "options attempts:1\n").expect("written");
+        for host in Host::INITIAL {
+            self.add(host);
         }
+    }
+
+    /// Creates a host, and connects it to the switch.
+    pub(crate) fn add(&self, host: Host) {
+        let switch = self.namespace("switch");
+        let port = format!("port-{}", host.name());
+        let ns = self.namespace(host.name());
+        run("ip", &["netns", "add", &ns]);
+        run("ip", &["-n", &ns, "link", "set", "lo", "up"]);
+        let veth = ["-n", &switch, "link", "add", &port, "type", "veth"];
+        run(
+            "ip",
+            &[&veth[..], &["peer", "name", "eth0", "netns", &ns]].concat(),
+        );
+        run(
+            "ip",
+            &["-n", &switch, "link", "set", &port, "master", "sw0", "up"],
+        );
+        // Each TCP segment is a packet of its own, as on a wire, so that filters see the true
+        // packet lengths.
+        run(
+            "ip",
+            &["-n", &ns, "link", "set", "eth0", "gso_max_segs", "1"],
+        );
+        // The address has no subnet prefix. With one, glibc would sort the addresses of a name
+        // by their distance within the subnet.
+        run("ip", &["-n", &ns, "addr", "add", host.ip(), "dev", "eth0"]);
+        run("ip", &["-n", &ns, "link", "set", "eth0", "up"]);
+        run(
+            "ip",
+            &["-n", &ns, "route", "add", "10.77.0.0/24", "dev", "eth0"],
+        );
+        self.set_names(host, "10.77.0.1 a\n10.77.0.2 b\n");
+        fs::write(self.file(host, "resolv"), "options attempts:1\n").expect("written");
+    }
+
+    /// The working directory of the servers.
+    pub(crate) fn directory(&self) -> &std::path::Path {
+        self.directory.path()
     }
 
     fn namespace(&self, name: &str) -> String {

@@ -1,17 +1,18 @@
-//! Pairs whose servers and clients are on separate hosts: network namespaces, with real links and
-//! real packet filters.
+//! Servers and clients on separate hosts: network namespaces, with real links and packet filters.
 //!
 //! Needs root, `ip`, `nft`, `ss`, `curl`, `openssl` and `python3`. Where one is missing, each test
-//! says so and counts as ignored.
+//! says so and counts as ignored. The tests that need `haproxy` too run only with `--ignored`.
 
 mod certificates;
 mod containers;
 mod cuts;
+mod haproxy;
 mod isolation;
 mod lan;
 mod large;
 mod mute;
 mod names;
+mod router;
 mod routine;
 mod unplugged;
 mod vanished;
@@ -28,7 +29,7 @@ const AT_ONCE: usize = 10;
 /// The name of a test, and its function.
 type Scenario = (&'static str, fn());
 
-const SCENARIOS: [Scenario; 49] = [
+const SCENARIOS: [Scenario; 54] = [
     (
         "a_restart_of_both_servers_keeps_the_records_of_jobs",
         routine::both_restart,
@@ -225,21 +226,73 @@ const SCENARIOS: [Scenario; 49] = [
         "the_python_example_repeats_a_refused_wait_at_the_survivor",
         unplugged::python_example,
     ),
+    (
+        "a_job_runs_once_if_the_isolation_address_is_beyond_a_rebooting_router",
+        router::third_subnet,
+    ),
+    (
+        "a_job_runs_once_if_the_isolation_address_is_on_the_primarys_side_of_a_router",
+        router::beside_the_primary,
+    ),
+    (
+        "a_job_runs_once_if_the_isolation_address_is_on_the_backups_side_of_a_router",
+        router::beside_the_backup,
+    ),
+    (
+        "a_job_runs_twice_if_the_isolation_address_is_a_rebooting_router",
+        router::own_address,
+    ),
+    (
+        "a_job_runs_twice_with_an_isolation_address_on_each_side_of_a_router",
+        router::both_sides,
+    ),
 ];
+
+/// Each of these takes several leases, with dozens of jobs. `.ci/run haproxy` runs them.
+const BEHIND_HAPROXY: [Scenario; 7] = [
+    (
+        "the_name_of_haproxy_can_be_added_to_running_servers",
+        haproxy::added_name,
+    ),
+    (
+        "haproxy_passes_a_refused_connection_to_another_member",
+        haproxy::refused_connection,
+    ),
+    (
+        "a_rolling_restart_behind_haproxy_ends_no_job",
+        haproxy::rolling_restart,
+    ),
+    (
+        "the_removal_of_a_member_behind_haproxy_ends_no_job",
+        haproxy::removal,
+    ),
+    (
+        "a_member_that_is_cut_off_behind_haproxy_ends_no_job",
+        haproxy::cut_off,
+    ),
+    (
+        "a_cut_after_a_reload_of_haproxy_ends_no_job",
+        haproxy::cut_off_after_reload,
+    ),
+    ("a_reload_of_haproxy_cuts_an_http_wait", haproxy::http_wait),
+];
+
+fn trial((name, scenario): Scenario, missing: Option<String>) -> Trial {
+    Trial::ignorable_test(name, move || {
+        if let Some(why) = missing {
+            return Ok(skipped(&why));
+        }
+        scenario();
+        Ok(Completion::Completed)
+    })
+}
 
 fn main() -> ExitCode {
     let missing = lan::missing();
-    let trials = SCENARIOS.map(|(name, scenario)| {
-        let missing = missing.clone();
-        Trial::ignorable_test(name, move || {
-            if let Some(why) = missing {
-                return Ok(skipped(&why));
-            }
-            scenario();
-            Ok(Completion::Completed)
-        })
-    });
+    let mut trials = Vec::from(SCENARIOS.map(|it| trial(it, missing.clone())));
+    let missing = missing.or_else(haproxy::missing);
+    trials.extend(BEHIND_HAPROXY.map(|it| trial(it, missing.clone()).with_ignored_flag(true)));
     let mut arguments = Arguments::from_args();
     arguments.test_threads.get_or_insert(AT_ONCE);
-    libtest_mimic::run(&arguments, trials.into()).exit_code()
+    libtest_mimic::run(&arguments, trials).exit_code()
 }
