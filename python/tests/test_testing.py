@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from support import LOCKD, PATIENCE, ROOT, SHORT_LEASE, Start, wait_until
+from support import LOCKD, PATIENCE, ROOT, SHORT_LEASE, Start, running, wait_until
 
 from lockservice import Client, LockLost, NotHeld, testing
 from lockservice.testing import Pair
@@ -31,9 +31,9 @@ def is_listening(address: str) -> bool:
         return probe.connect_ex(("127.0.0.1", int(address.split(":")[1]))) == 0
 
 
-def page(language: str) -> str:
+def page(language: str, index: int = 0) -> str:
     text = (ROOT / "docs/testing.md").read_text()
-    return re.findall(rf"```{language}\n(.*?)```", text, re.DOTALL)[0]
+    return re.findall(rf"```{language}\n(.*?)```", text, re.DOTALL)[index]
 
 
 def test_the_page_passes_as_written_in_a_new_environment_without_cargo(tmp_path: Path) -> None:
@@ -62,6 +62,68 @@ def test_it(async_lock_client):
     assert lockservice.Client().lock("a").locked()
 """
     assert "1 passed" in run_pytest(tmp_path, source, LOCK_TLS_CA="/missing")
+
+
+JOB_MODULE = """
+import lockservice
+client = lockservice.Client()
+
+@client.once_per("reports/daily", 86400)
+def daily(work):
+    work()
+"""
+
+JOB_TESTS = """
+from unittest.mock import Mock
+import lockservice, pytest, reports
+
+def test_without_a_fixture():
+    reports.daily(Mock())
+
+@pytest.mark.parametrize("kills", [0, 1, 2, 0])
+def test_the_job_is_due_again(lock_servers, kills):
+    reports.daily(work := Mock())
+    work.assert_called_once()
+    for _ in range(kills):
+        lock_servers.kill_primary()
+
+def test_the_fixtures_share_the_pair(lock_client, lock_servers):
+    with pytest.raises(lockservice.LockLost), reports.client.lock("a"):
+        assert lock_client.lock("a").locked()
+        lock_servers.break_lock("a")
+"""
+
+REPLACING_TEST = """
+import reports
+def test_it(lock_client, monkeypatch):
+    monkeypatch.setattr(reports, "client", lock_client)
+    reports.daily(print)
+"""
+
+
+def test_the_conftest_of_the_page_keeps_jobs_from_the_service_of_the_shell(tmp_path: Path) -> None:
+    (tmp_path / "reports.py").write_text(JOB_MODULE)
+    (tmp_path / "conftest.py").write_text(page("python", 1))
+    with running("pair", tls=True) as real:
+        source = JOB_TESTS + REPLACING_TEST + page("python")
+        assert "9 passed" in run_pytest(tmp_path, source, **real.env)
+        assert "reports/daily" not in real.lockc("jobs")
+
+        # The control shows that it does not suffice to replace the module's client.
+        (tmp_path / "conftest.py").unlink()
+        assert "1 passed" in run_pytest(tmp_path, REPLACING_TEST, **real.env)
+        assert "reports/daily" in real.lockc("jobs")
+
+
+def test_the_pair_of_the_page_can_start_before_a_plugin_imports_the_job(tmp_path: Path) -> None:
+    (tmp_path / "reports.py").write_text(JOB_MODULE)
+    (tmp_path / "early.py").write_text("import reports")
+    (tmp_path / "lock_pair.py").write_text(page("python", 1))
+    (tmp_path / "conftest.py").write_text("from lock_pair import lock_servers")
+    (tmp_path / "pytest.ini").write_text(page("ini"))
+    with running("pair", tls=True) as real:
+        assert "6 passed" in run_pytest(tmp_path, JOB_TESTS, PYTEST_PLUGINS="early", **real.env)
+        assert "reports/daily" not in real.lockc("jobs")
 
 
 def test_the_plugin_imports_nothing_unless_a_test_asks(tmp_path: Path) -> None:

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use lockservice::ServerId;
 use lockservice::rpc::{Purpose, dial};
 use lockservice::testkit::{Cluster, ClusterOptions, Faults, Pair, PairOptions, Proxy, Uplink};
+use lockservice::{Clerk, ServerId};
 use tokio::io::AsyncReadExt as _;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -120,4 +120,20 @@ async fn nobody_learns_of_the_crash_of_an_unplugged_server() {
     let sockets = PairOptions::threads();
     let hostings = [PairOptions::memory(), sockets.clone().unix(), sockets];
     join_all(hostings.map(async |it| a_crash_is_hidden(Pair::start(it).await).await)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_address_in_a_report_serves_a_client_on_the_unplugged_host() {
+    let isolated = PairOptions::memory().isolation_address();
+    for (options, expected) in [(PairOptions::memory(), Some(true)), (isolated, None)] {
+        let pair = Pair::start(options).await;
+        let address = pair.reports().await[0].address.to_string();
+        let local = Clerk::builder(address.parse().expect("an address"));
+        let local = local.network(pair.network()).discovery(false);
+        let local = local.connect().await.expect("answered");
+        let remote = pair.clerk().await;
+        pair.unplug(ServerId::A);
+        assert_eq!(remote.lock("x").await, Ok(true));
+        assert_eq!(local.lock("x").await.ok(), expected);
+    }
 }
