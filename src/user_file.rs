@@ -102,14 +102,12 @@ impl FileKind {
 
     fn unopened(self, path: &Path, source: io::Error) -> FileError {
         let text = path.to_string_lossy();
-        // Docker's `--env-file` keeps the quotes that a shell would remove.
-        let unquoted = text.trim().trim_matches(['"', '\'']);
-        let source = if unquoted == text.trim() {
+        let source = if unquoted(text.trim()) == text.trim() {
             source
         } else {
             with_hint(&source, "the value has literal quotes: remove them")
         };
-        let (path, source) = if may_be_secret(unquoted) {
+        let (path, source) = if may_be_secret(text.trim()) {
             let hint = "expected the path of a file, not its contents (the value is not shown, as \
                         it may be a secret)";
             (
@@ -126,6 +124,11 @@ impl FileKind {
     }
 }
 
+/// Removes the quotes that a shell would have removed, but Docker's `--env-file` keeps.
+fn unquoted(text: &str) -> &str {
+    text.trim_matches(['"', '\''])
+}
+
 fn with_hint(error: &io::Error, hint: &str) -> io::Error {
     io::Error::new(error.kind(), format!("{error}; {hint}"))
 }
@@ -139,7 +142,7 @@ fn may_be_secret(text: &str) -> bool {
     const EXTENSIONS: [&str; 9] = [
         "pem", "crt", "cer", "der", "key", "crl", "toml", "token", "json",
     ];
-    let path = Path::new(text);
+    let path = Path::new(unquoted(text));
     let is_usual = |extension| EXTENSIONS.iter().any(|usual| extension == *usual);
     let exists = |part: &Path| part.parent().is_some() && part.symlink_metadata().is_ok();
     let is_path = path.extension().is_some_and(is_usual) || path.ancestors().any(exists);

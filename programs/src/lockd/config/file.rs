@@ -155,11 +155,14 @@ impl ConfigFile {
         for (key, value) in table {
             let at = key.span();
             let key = key.into_inner();
-            let value = value.into_inner().into_text();
-            // A template writes an empty list if it has no items.
-            if value.trim().is_empty() && settable.is_optional_list(&key) {
+            let value = value.into_inner();
+            // A template writes an empty list if it has no items. An empty string stays an error,
+            // as it usually comes from a variable that was not set.
+            let is_empty_list = matches!(&value, Value::List(items) if items.is_empty());
+            if is_empty_list && settable.is_optional_list(&key) {
                 continue;
             }
+            let value = value.into_text();
             let checked = settable.check(&role, &key, &value);
             checked.map_err(|refusal| (at, refusal.into()))?;
             values.insert(key, value);

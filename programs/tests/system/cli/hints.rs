@@ -73,6 +73,16 @@ async fn literal_quotes_are_named_and_a_secret_within_them_is_not() {
 }
 
 #[tokio::test]
+async fn a_quote_counts_towards_the_length_of_a_secret() {
+    let token = "0123456789abcde'";
+    let lockc = Lockc::new().env("LOCK_TLS_CERT", token);
+    let lockc = lockc.env("LOCK_TLS_KEY", token).env("LOCK_TLS_CA", token);
+    let said = lockc.words("ls").output().await.stderr;
+    assert!(said.contains("may be a secret"), "{said}");
+    assert!(!said.contains("0123456789"), "{said}");
+}
+
+#[tokio::test]
 async fn unlock_of_an_owned_lock_mentions_break() {
     let fixture = Fixture::new().await;
     let mut shell = fixture.start("shell");

@@ -69,7 +69,8 @@ async fn the_former_name_of_a_variable_counts_unless_the_new_one_is_set() {
 async fn an_empty_list_of_isolation_addresses_means_none() {
     for (config, expected) in [
         ("role = 'primary'\nisolation-address = []", 0),
-        ("role = 'backup'\nisolation-address = ''", 0),
+        ("role = 'backup'\nisolation-address = ''", 2),
+        ("role = 'backup'\nisolation-address = ['']", 2),
         (
             "role = 'member'\ndata-dir = 'd'\nlisten = 'unix:a'\nisolation-address = []",
             0,
