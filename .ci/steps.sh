@@ -274,6 +274,7 @@ check_benches() {
 # The package and the image get the programs of the step `extras`, which have jemalloc as theirs do.
 check_packages() {
     local bin
+    from_debian chromium || true
     bin=$(programs --features "$EXTRAS")
     scripts/check-packages "$bin"
 }

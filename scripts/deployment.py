@@ -7,6 +7,7 @@ what the pages ask for in prose, such as pulling a cable.
 import contextlib
 import dataclasses
 import json
+import os
 import re
 import sys
 import time
@@ -151,6 +152,7 @@ class Deployment:
         self.follow(blocks)
         if not (self.workstation.root / "usr/bin/chromium").exists():
             print("the status page is not opened: Chromium is not installed")
+            assert not os.environ.get("FAIL_ON_SKIP"), "FAIL_ON_SKIP is set"
             return
         browser = "chromium --headless --disable-gpu --disable-background-networking"
         dump = f"{browser} --virtual-time-budget=5000 --dump-dom {STATUS_PAGE}"

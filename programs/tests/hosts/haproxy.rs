@@ -257,6 +257,10 @@ fn start_member(lan: &mut Lan, host: Host) {
 /// Starts a script that has `lockc` and a client's certificate, and no other variables.
 fn shell(lan: &Lan, host: Host, script: &str) -> Child {
     let programs = Path::new(LOCKC).parent().expect("a directory").display();
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the script needs the system's programs too"
+    )]
     let path = std::env::var("PATH").expect("it is set");
     let args = [
         "--ignore-environment",
