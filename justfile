@@ -56,7 +56,17 @@ simulate-clusters FROM="0" TO="20000":
 
 # Run the tests on real processes with the large numbers of rounds
 breaking *FILTER:
-    LONG_TESTS=1 cargo test --locked --release --test system -- --include-ignored {{ if FILTER == "" { "locks::order locks::torture faults::breaking faults::failures cli::run tls:: admin::" } else { FILTER } }}
+    #!/usr/bin/env bash
+    set -euo pipefail
+    run() { LONG_TESTS=1 cargo test --locked --release --features jemalloc --test system -- --include-ignored "$@"; }
+    if [[ -n {{ quote(FILTER) }} ]]; then
+        run {{ FILTER }}
+        exit
+    fi
+    # This test keeps every core busy, and would starve the others.
+    load=thousands_of_handshakes
+    run --skip "$load" locks::order locks::torture faults::breaking faults::failures cli::run tls:: admin::
+    run "$load"
 
 # Run servers with little memory, in control groups (needs root)
 memory *FILTER:

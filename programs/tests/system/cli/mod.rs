@@ -13,6 +13,7 @@ mod lockd_help;
 mod output;
 mod pairing;
 mod run;
+#[cfg(any(debug_assertions, not(target_os = "linux")))]
 mod run_portable;
 mod test_dir;
 mod tutorial;

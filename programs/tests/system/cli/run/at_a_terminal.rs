@@ -362,6 +362,7 @@ async fn the_command_does_not_get_a_mask_that_is_lockcs_own() {
 
 /// Without `/proc`, as on macOS, `lockc` cannot see past the script to the interactive shell.
 #[tokio::test]
+#[cfg(debug_assertions)] // Only a debug build reads the variable.
 async fn ctrl_z_suspends_the_script_around_a_command_with_posix_alone() {
     let fixture = Fixture::new().await;
     let path = fixture.path("script");

@@ -198,6 +198,7 @@ async fn a_process_that_is_killed_is_named_with_the_cure() {
 }
 
 #[tokio::test]
+#[cfg(debug_assertions)] // Only a debug build reads the variable.
 async fn without_proc_a_worker_finishes_its_drain_too() {
     let fixture = Fixture::new().await;
     let worker = script(&fixture, "worker", WORKER);

@@ -66,7 +66,9 @@ async fn the_exit_of_the_command_ends_its_worker_and_names_it_where_possible() {
     let fixture = Fixture::new().await;
     let witness = fixture.witness("witness");
     let without_proc = ["env", "LOCKSERVICE_TEST_PORTABLE=1"];
-    for (starter, is_named) in [(FROM_A_TERMINAL, true), (without_proc, false)] {
+    // Only a debug build reads the variable.
+    let is_ignored = !cfg!(debug_assertions);
+    for (starter, is_named) in [(FROM_A_TERMINAL, true), (without_proc, is_ignored)] {
         let mut run = fixture.run_by(&starter, OPTIONS, &witness.of(POOL));
         ask(&mut run, Signal::TERM).await;
         run.send(Signal::WINCH);

@@ -1,7 +1,8 @@
 //! Calls that are interrupted: their future is dropped, their connection reset, or their client
 //! killed. Then every lock is checked.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::Path;
 use std::process::Stdio;
@@ -137,27 +138,32 @@ async fn a_call_that_is_dropped_happens_once_before_the_next_one_or_never() {
     check(&pair, &Recorder::new().history()).await;
 }
 
+/// How many resets one call may meet. On a busy machine they come faster than a clerk connects, so
+/// without a limit a call might never get through.
+const RESETS_PER_CALL: u32 = 20;
+
 /// The progress of a test that resets connections.
 #[derive(Default)]
 struct Resets {
-    under_way: Cell<u32>,
+    /// The clients that have a call in flight, and how many resets that call has met.
+    under_way: RefCell<BTreeMap<u32, u32>>,
     /// Calls that were in flight when a connection was reset.
     met: Cell<u32>,
     over: Cell<bool>,
 }
 
 /// Makes calls until the resets end. Each must be answered.
-async fn endure(client: RecordedClerk, mut random: Rng, resets: &Resets) {
+async fn endure(number: u32, client: RecordedClerk, mut random: Rng, resets: &Resets) {
     while !resets.over.get() {
         let verb = any_verb(&mut random);
         let name = format!("shared/{}", random.u32(..12));
-        resets.under_way.set(resets.under_way.get() + 1);
+        resets.under_way.borrow_mut().insert(number, 0);
         let answer = match verb {
             Verb::Lock => client.lock(&name).await,
             Verb::Unlock => client.unlock(&name).await,
         };
         answer.expect("an answer");
-        resets.under_way.set(resets.under_way.get() - 1);
+        resets.under_way.borrow_mut().remove(&number);
     }
 }
 
@@ -167,7 +173,15 @@ async fn reset(pair: &Pair, mut random: Rng, calls: u32, resets: &Resets) {
     while resets.met.get() < calls {
         let before = answers();
         wait_until("answers", TIMEOUT, async || answers() != before).await;
-        resets.met.set(resets.met.get() + resets.under_way.get());
+        wait_until("the oldest calls end", TIMEOUT, async || {
+            let under_way = resets.under_way.borrow();
+            under_way.values().all(|met| *met < RESETS_PER_CALL)
+        })
+        .await;
+        for met in resets.under_way.borrow_mut().values_mut() {
+            *met += 1;
+            resets.met.set(resets.met.get() + 1);
+        }
         pair.front(if random.bool() { A } else { B }).reset();
     }
     resets.over.set(true);
@@ -182,7 +196,7 @@ async fn a_call_whose_connection_is_reset_happens_once() {
     let mut clients = Vec::new();
     for number in 0..24 {
         let client = recorder.client(number, pair.clerk().await);
-        clients.push(endure(client, random.fork(), &resets));
+        clients.push(endure(number, client, random.fork(), &resets));
     }
     let calls = rounds(300, 50_000);
     tokio::join!(
