@@ -69,7 +69,10 @@ class Work:
         self.last_held: int | None = None
 
     def __enter__(self) -> Work:
-        self.request.report({"began": {name: str(it) for name, it in self.held.tokens.items()}})
+        # The lock of a ticket has no name if it was broken while the ticket was being resumed.
+        asked = self.request.names[0]
+        tokens = {name or asked: str(it) for name, it in self.held.tokens.items()}
+        self.request.report({"began": tokens})
         self.check()
         return self
 
