@@ -121,6 +121,8 @@ async fn pause_leader(context: &Context, plan: &FaultPlan, rng: Rng) -> turmoil:
     if let ServerFaults::Members(_) = plan.servers {
         liveness::recovers(context).await?;
     }
+    // A renewal that arrives after its client's death restarts the lease.
+    context.faults().wait_retransmitted().await;
     context.wait_whole().await?;
     pauses::inject(context, plan, rng).await?;
     clear_up(context);

@@ -14,6 +14,7 @@ use lockservice::transport::{Addr, Listener, Network, Stream};
 use lockservice::types::ServerId;
 
 use super::context::pass;
+use super::lock_model::now;
 
 /// The hosts of servers.
 pub(crate) const HOSTS: [&str; 5] = ["a", "b", "c", "d", "e"];
@@ -46,6 +47,8 @@ struct Inner {
     cut: BTreeSet<(String, &'static str)>,
     unplugged: Option<&'static str>,
     is_one_way: bool,
+    /// When the last of the lost packets is sent again.
+    last_retransmission: Duration,
     has_stale_server: bool,
     loses_dials: bool,
     loses_dials_of: Option<&'static str>,
@@ -123,8 +126,22 @@ impl Faults {
     /// Waits until a packet gets through, with the exponential backoff of TCP.
     async fn retransmit(&self, hosts: &[&str], mut timeout: Duration) {
         while self.is_unplugged(hosts) {
+            self.note_retransmission(now() + timeout);
             pass(timeout).await;
             timeout *= 2;
+        }
+    }
+
+    fn note_retransmission(&self, due: Duration) {
+        let mut inner = self.inner();
+        inner.last_retransmission = inner.last_retransmission.max(due);
+    }
+
+    /// Waits until the packets that earlier outages have lost are sent again.
+    pub(crate) async fn wait_retransmitted(&self) {
+        let due = self.inner().last_retransmission;
+        if let Some(rest) = due.checked_sub(now()) {
+            pass(rest).await;
         }
     }
 

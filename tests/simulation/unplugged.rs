@@ -92,6 +92,13 @@ fn no_outage_breaks_a_promise_of_a_pair() {
     simulate(seeds(0..1), unplugged);
 }
 
+/// In this seed, TCP sends renewals again 5 s after an outage has lost them.
+#[test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
+fn a_retransmitted_renewal_does_not_count_as_a_late_expiry() {
+    simulate(15..16, unplugged);
+}
+
 #[test]
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
 fn http_clients_of_a_pair_keep_their_grants() {
