@@ -31,7 +31,6 @@ use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, Fatal};
 use openraft::raft::{AppendEntriesRequest, AppendError, VoteResponse};
-use openraft::storage::Snapshot;
 use openraft::vote::leader_id_std::CommittedLeaderId;
 use openraft::{Raft, ServerState};
 use tokio::sync::{mpsc, watch};
@@ -43,14 +42,14 @@ pub(super) use self::membership::ChangeError;
 use self::network::Members;
 use self::sent_snapshots::SentSnapshots;
 pub(super) use self::state_machine::FromLog;
-use self::state_machine::StateMachine;
+use self::state_machine::{StateMachine, snapshot_of};
 use self::types::{Data, OnRejection, Types, entry_of};
 use super::core::Timeouts;
 use super::disk::{LogWriter, Recovered, SnapshotFile, SnapshotStore};
 use super::entry::Membership;
 use super::link::{Link, LinkConfig, Links};
 use super::protocol::{
-    Append, Appended, Ballot, Installed, SnapshotMeta, Transfer, Transferred, Unanswered, Vote,
+    Append, Appended, Ballot, Installed, Transfer, Transferred, Unanswered, Vote,
 };
 use super::raft_state::{RaftRole, RaftState};
 use crate::administration::MemberInfo;
@@ -396,13 +395,14 @@ impl Consensus {
     pub(super) async fn install(
         &self,
         leader: Vote,
-        meta: SnapshotMeta,
-        snapshot: SnapshotFile,
+        file: SnapshotFile,
     ) -> Result<Installed, Unanswered> {
-        let meta = meta.try_into().map_err(|_| Unanswered)?;
-        let installed = self
-            .raft
-            .install_full_snapshot(leader.into(), Snapshot { meta, snapshot });
+        // openraft would panic at a snapshot of a later term than its sender's.
+        if file.at().term > leader.term.0 {
+            return Err(Unanswered);
+        }
+        let snapshot = snapshot_of(file).map_err(|_| Unanswered)?;
+        let installed = self.raft.install_full_snapshot(leader.into(), snapshot);
         let installed = installed.await.map_err(|_| Unanswered)?;
         Ok(Installed::Done(installed.vote.into()))
     }

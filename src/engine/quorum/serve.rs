@@ -181,7 +181,6 @@ impl super::protocol::Consensus for MemberRpc {
     async fn install(self, _: Context, part: SnapshotPart) -> Result<Installed, Unanswered> {
         let consensus = self.consensus(part.leader)?;
         let leader = part.leader;
-        let meta = part.snapshot.clone();
         // The wait is exempt from Tokio's cooperative budget, so that each part joins the
         // semaphore's queue when it is first polled, which is in the order of arrival.
         let _permit = unconstrained(self.installing.acquire()).await;
@@ -191,7 +190,7 @@ impl super::protocol::Consensus for MemberRpc {
                 *current = Some(*incoming);
                 Ok(Installed::Taken)
             }
-            Ok(Some(Written::Whole(file))) => consensus.install(leader, meta, file).await,
+            Ok(Some(Written::Whole(file))) => consensus.install(leader, file).await,
             Ok(None) => Ok(Installed::Unexpected),
             Err(error) => {
                 let warning = format!("a snapshot could not be stored: {error}");

@@ -2,3 +2,4 @@
 
 mod catch_up;
 pub(super) mod fixtures;
+mod install;

@@ -6,6 +6,7 @@ use std::io;
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine, Snapshot};
+use openraft::type_config::alias::SnapshotOf;
 use openraft::{EntryPayload, StoredMembership};
 use tokio::sync::{mpsc, oneshot};
 
@@ -19,6 +20,8 @@ use crate::types::Term;
 
 /// How many entries to send to the driver at a time. More would delay its other messages.
 const ENTRIES_AT_A_TIME: usize = 256;
+
+type RaftSnapshot = SnapshotOf<Types, SnapshotFile>;
 
 /// The messages of consensus to the driver, in the order of the log.
 #[derive(Debug)]
@@ -121,17 +124,16 @@ impl RaftStateMachine<Types> for StateMachine {
         self.tell(FromLog::Restore { machine, term }).await
     }
 
-    async fn get_current_snapshot(
-        &mut self,
-    ) -> io::Result<Option<openraft::type_config::alias::SnapshotOf<Types, SnapshotFile>>> {
-        let Some(snapshot) = self.snapshots.current() else {
-            return Ok(None);
-        };
-        let meta: SnapshotMeta =
-            postcard::from_bytes(snapshot.header()).map_err(io::Error::other)?;
-        let meta = meta.try_into().map_err(io::Error::other)?;
-        Ok(Some(Snapshot { meta, snapshot }))
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<RaftSnapshot>> {
+        self.snapshots.current().map(snapshot_of).transpose()
     }
+}
+
+/// Describes a file to openraft by its own header, so that the position is that of the data.
+pub(super) fn snapshot_of(snapshot: SnapshotFile) -> io::Result<RaftSnapshot> {
+    let meta: SnapshotMeta = postcard::from_bytes(snapshot.header()).map_err(io::Error::other)?;
+    let meta = meta.try_into().map_err(io::Error::other)?;
+    Ok(Snapshot { meta, snapshot })
 }
 
 /// Reads the state from a file. No blocking thread builds it, because an allocator would not reuse
@@ -158,9 +160,7 @@ pub(in crate::engine::quorum) struct Builder {
 impl RaftSnapshotBuilder<Types> for Builder {
     type SnapshotData = SnapshotFile;
 
-    async fn build_snapshot(
-        &mut self,
-    ) -> io::Result<openraft::type_config::alias::SnapshotOf<Types, SnapshotFile>> {
+    async fn build_snapshot(&mut self) -> io::Result<RaftSnapshot> {
         let frozen = self.frozen.take();
         let frozen = frozen.ok_or_else(|| io::Error::other("the snapshot is built already"))?;
         let mut state = frozen.await.map_err(io::Error::other)?;

@@ -1,0 +1,125 @@
+//! A follower receives snapshots from leaders that the tests play.
+
+use std::sync::Arc;
+
+use crate::clerk::status;
+use crate::config::MAX_PAYLOAD_BYTES;
+use crate::engine::quorum::entry::Membership;
+use crate::engine::quorum::link::Client;
+use crate::engine::quorum::protocol::{
+    Append, Appended, Installed, Position, SnapshotMeta, SnapshotPart, Unanswered, Vote,
+};
+use crate::engine::quorum::tests::fixtures::{Member, TIMEOUT, cluster};
+use crate::machine::{Command, Machine};
+use crate::rpc::{Batcher, Purpose, dial, without_deadline};
+use crate::service::Versions;
+use crate::transport::{Network, Servers};
+use crate::types::{ClusterId, MemberId, OpNumber, ServerId, Term, UnixTime};
+
+/// A member whose peers have exited, and a connection to it in the name of one of them.
+struct Follower {
+    network: Arc<dyn Network>,
+    cluster: ClusterId,
+    member: Member,
+    membership: Membership,
+    leader: MemberId,
+    client: Client,
+}
+
+impl Follower {
+    /// Returns a follower of term 20.
+    async fn start() -> Self {
+        let (network, cluster, members) = cluster().await;
+        let addresses = members.iter().map(|it| (it.id, it.address.clone()));
+        let membership = Membership {
+            voters: vec![members.iter().map(|it| it.id).collect()],
+            members: addresses.collect(),
+        };
+        let [leader, other, member] = members;
+        leader.task.abort();
+        other.task.abort();
+        let purpose = Purpose::Member {
+            from: leader.id,
+            to: member.id,
+            cluster,
+        };
+        let stream = dial(&*network, &member.address, purpose).await.unwrap();
+        let (client, dispatch) = Batcher::over(stream, Versions::OURS.newest, 1);
+        tokio::spawn(dispatch);
+        let follower = Self {
+            network,
+            cluster,
+            member,
+            membership,
+            leader: leader.id,
+            client: client.into(),
+        };
+        let heartbeat = Append {
+            leader: follower.vote(20),
+            previous: None,
+            entries: Vec::new(),
+            committed: None,
+        };
+        let appended = follower.client.append(without_deadline(), heartbeat).await;
+        assert_eq!(appended.unwrap(), Ok(Appended::Done));
+        follower
+    }
+
+    const fn vote(&self, term: u64) -> Vote {
+        Vote {
+            term: Term(term),
+            candidate: self.leader,
+            is_elected: true,
+        }
+    }
+
+    /// Sends the snapshot up to `last` as the leader of `term`. Its op equals its last index.
+    async fn install(&self, term: u64, last: Position) -> Result<Installed, Unanswered> {
+        let mut machine = Machine::new(OpNumber(last.index - 1)).of_cluster(self.cluster);
+        machine.apply(&Command::Clock { time: UnixTime(1) }, ServerId::A);
+        let chunk = machine.snapshot().next_chunk(MAX_PAYLOAD_BYTES).unwrap();
+        let part = SnapshotPart {
+            leader: self.vote(term),
+            snapshot: SnapshotMeta {
+                last: Some(last),
+                membership_at: Some(last),
+                membership: self.membership.clone(),
+            },
+            number: 0,
+            chunk: postcard::to_stdvec(&chunk).unwrap().into(),
+            is_last: true,
+        };
+        self.client.install(without_deadline(), part).await.unwrap()
+    }
+
+    /// Returns the index of the last applied entry, and the op of the state.
+    async fn applied(&self) -> (u64, u64) {
+        let servers = Servers::of([self.member.address.clone()]).unwrap();
+        let report = status(&self.network, &servers, TIMEOUT).await.remove(0);
+        let status = report.status.unwrap();
+        (status.member.unwrap().applied.unwrap(), status.op.0)
+    }
+}
+
+const fn at(term: u64, index: u64) -> Position {
+    let term = Term(term);
+    Position { term, index }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_snapshot_of_a_deposed_leader_is_not_installed_at_the_position_of_an_older_one() {
+    let follower = Follower::start().await;
+    let done = Ok(Installed::Done(follower.vote(20)));
+    assert_eq!(follower.install(19, at(19, 5_000)).await, done);
+    assert_eq!(follower.install(20, at(19, 1_000)).await, done);
+    let (index, op) = follower.applied().await;
+    assert_eq!(index, op);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_of_a_later_term_than_its_senders_is_refused() {
+    let follower = Follower::start().await;
+    let before = follower.applied().await;
+    assert_eq!(follower.install(20, at(21, 1_000)).await, Err(Unanswered));
+    assert_eq!(follower.applied().await, before);
+}
