@@ -7,7 +7,8 @@
 //!    belongs.
 //! 2. [`SnapshotStore::open`] finds the newest snapshot.
 //! 3. [`Wal::open`] replays the log. It needs the other two to notice what is missing.
-//! 4. [`LogThread::spawn`] starts the thread that writes from then on.
+//! 4. [`Wal::continue_snapshot`] drops a log that the snapshot has replaced.
+//! 5. [`LogThread::spawn`] starts the thread that writes from then on.
 //!
 //! # Guarantees
 //!

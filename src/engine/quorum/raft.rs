@@ -392,12 +392,14 @@ impl Consensus {
         })
     }
 
+    /// Installs and publishes a received snapshot, unless it or its sender is outdated.
     pub(super) async fn install(
         &self,
         leader: Vote,
         file: SnapshotFile,
     ) -> Result<Installed, Unanswered> {
-        // openraft would panic at a snapshot of a later term than its sender's.
+        // openraft would panic at a snapshot of a later term than its sender's, which a deposed
+        // leader of a release up to 0.11.0 can send.
         if file.at().term > leader.term.0 {
             return Err(Unanswered);
         }

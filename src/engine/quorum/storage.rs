@@ -128,7 +128,10 @@ impl Storage {
         let stored = decode_metadata(dir.disk().path(), identity)?;
         let snapshots = SnapshotStore::open(dir.disk())?;
         let newest = snapshots.current().map(|snapshot| snapshot.at());
-        let (wal, recovered) = Wal::open(dir.disk(), identity, newest, segment_bytes)?;
+        let (mut wal, mut recovered) = Wal::open(dir.disk(), identity, newest, segment_bytes)?;
+        if let Some(last) = newest {
+            wal.continue_snapshot(last, &mut recovered)?;
+        }
         let me = MemberId::from(identity.disk);
         let identity = stored.identity.clone();
         let metadata = MetadataStore::new(me, dir, stored);

@@ -326,8 +326,8 @@ impl Disk for SimulatedDisk {
     fn remove(&self, name: &str) -> Result<(), DiskError> {
         let mut files = self.files();
         files.next(false).map_err(named(name))?;
-        files.names.remove(name).expect("it exists");
-        Ok(())
+        let removed = files.names.remove(name).map(drop);
+        removed.ok_or_else(|| named(name)(io::ErrorKind::NotFound.into()))
     }
 
     fn sync(&self) -> Result<(), DiskError> {

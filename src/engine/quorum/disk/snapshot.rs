@@ -1,8 +1,12 @@
 //! The newest snapshot, a file of chunks.
 //!
 //! The file is a sequence of [frames](super::frame): the position and the header, the chunks, and a
-//! [`Mark`] that says that there are no more. It is written under another name and renamed when it
-//! is durable, so a file that has its name was once whole.
+//! [`Mark`] that says that there are no more. It is written and synced under a temporary name, so a
+//! file that has its final name was once whole.
+//!
+//! The rename is a step of its own, [`SnapshotStore::publish`], because a member starts from the
+//! published snapshot and sends it to others. A received snapshot must wait for that step until
+//! consensus has checked its sender and truncated the log.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -34,7 +38,7 @@ struct Store {
     /// The state is never locked during a write, because a slow disk must not block readers.
     state: Mutex<State>,
     /// Locked while a snapshot becomes the current one.
-    finishing: Mutex<()>,
+    publishing: Mutex<()>,
 }
 
 #[derive(Debug, Default)]
@@ -65,13 +69,13 @@ impl SnapshotStore {
         for name in older.chain(named(UNFINISHED)) {
             disk.remove(name)?;
         }
-        let open = |name: String| SnapshotFile::open(&disk, name);
+        let open = |name: String| SnapshotFile::open(&disk, &name);
         let current = newest.map(open).transpose()?;
         let state = State { current, begun: 0 };
         Ok(Self(Arc::new(Store {
             disk,
             state: Mutex::new(state),
-            finishing: Mutex::default(),
+            publishing: Mutex::default(),
         })))
     }
 
@@ -102,8 +106,7 @@ impl SnapshotStore {
         first.put_slice(header);
         let mut writer = SnapshotWriter {
             file: self.0.disk.create(&name, 0)?,
-            store: self.0.clone(),
-            name: Some(name),
+            temporary: Temporary::new(&self.0.disk, Some(name)),
             at,
             header: Bytes::copy_from_slice(header),
             end: 0,
@@ -112,16 +115,70 @@ impl SnapshotStore {
         writer.push(&first)?;
         Ok(writer)
     }
+
+    /// Makes a snapshot the current one, durably, and removes the one before. Does nothing if it is
+    /// published already, or if a newer one is.
+    pub(crate) fn publish(&self, file: &SnapshotFile) -> Result<(), DiskError> {
+        let store = &self.0;
+        let publishing = store.publishing.lock();
+        let _publishing = publishing.unwrap_or_else(PoisonError::into_inner);
+        let old = self.current().map(|old| old.at());
+        if old > Some(file.at()) {
+            return Ok(());
+        }
+        let Some(temporary) = file.0.temporary.name().take() else {
+            return Ok(());
+        };
+        store.disk.rename(&temporary, &name_of(file.at()))?;
+        store.disk.sync()?;
+        let replaced = store.state().current.replace(file.clone());
+        if let Some(replaced) = replaced.filter(|it| it.at() != file.at()) {
+            store.disk.remove(&name_of(replaced.at()))?;
+        }
+        Ok(())
+    }
+}
+
+fn name_of(at: LogPosition) -> String {
+    format!("{FINISHED}{:020}-{:020}", at.term, at.index)
+}
+
+/// Removes the file of a snapshot that is dropped before it is published.
+#[derive(Debug)]
+struct Temporary {
+    disk: Arc<dyn Disk>,
+    /// The temporary name of the file; `None` once the file is renamed.
+    name: Mutex<Option<String>>,
+}
+
+impl Temporary {
+    fn new(disk: &Arc<dyn Disk>, name: Option<String>) -> Self {
+        Self {
+            disk: disk.clone(),
+            name: Mutex::new(name),
+        }
+    }
+
+    fn name(&self) -> MutexGuard<'_, Option<String>> {
+        self.name.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Temporary {
+    fn drop(&mut self) {
+        if let Some(name) = &*self.name() {
+            // If the removal fails, the server removes the file when it next starts.
+            let _ = self.disk.remove(name);
+        }
+    }
 }
 
 /// A snapshot that is being written. Its file is removed when this is dropped.
 #[derive(Debug)]
-#[must_use = "a snapshot counts once it is finished"]
+#[must_use = "a snapshot counts once it is finished and published"]
 pub(crate) struct SnapshotWriter {
-    store: Arc<Store>,
+    temporary: Temporary,
     file: Arc<dyn DiskFile>,
-    /// The temporary name of the file; `None` once the file is renamed.
-    name: Option<String>,
     at: LogPosition,
     header: Bytes,
     end: u64,
@@ -148,58 +205,30 @@ impl SnapshotWriter {
         self.file.write_at(&header.encode(SEED, self.end), self.end)
     }
 
-    /// Makes the snapshot durable and current, unless a newer one was finished meanwhile. Returns
-    /// the current one.
-    pub(crate) fn finish(mut self) -> Result<SnapshotFile, DiskError> {
+    /// Ends the file, and syncs it. It keeps its temporary name.
+    pub(crate) fn finish(self) -> Result<SnapshotFile, DiskError> {
         self.write(Header::mark(Mark::Synced))?;
         self.file.sync()?;
-        let store = self.store.clone();
-        let finishing = store.finishing.lock();
-        let _finishing = finishing.unwrap_or_else(PoisonError::into_inner);
-        let current = store.state().current.clone();
-        if let Some(newer) = current.filter(|current| current.0.at > self.at) {
-            return Ok(newer);
-        }
-        let name = format!("{FINISHED}{:020}-{:020}", self.at.term, self.at.index);
-        if let Some(written) = self.name.take() {
-            store.disk.rename(&written, &name)?;
-            store.disk.sync()?;
-        }
-        let file = SnapshotFile(Arc::new(Contents {
-            disk: store.disk.clone(),
-            file: self.file.clone(),
-            name,
+        Ok(SnapshotFile(Arc::new(Contents {
+            temporary: self.temporary,
             at: self.at,
-            header: self.header.clone(),
+            header: self.header,
             bytes: self.end + HEADER_BYTES as u64,
             written: self.file.modified(),
-        }));
-        let old = store.state().current.replace(file.clone());
-        if let Some(old) = old.filter(|old| old.0.name != file.0.name) {
-            store.disk.remove(&old.0.name)?;
-        }
-        Ok(file)
+            file: self.file,
+        })))
     }
 }
 
-impl Drop for SnapshotWriter {
-    fn drop(&mut self) {
-        if let Some(name) = &self.name {
-            // If the removal fails, the server removes the file when it next starts.
-            let _ = self.store.disk.remove(name);
-        }
-    }
-}
-
-/// A durable snapshot. It stays readable when a newer one replaces it. Cheap to clone.
+/// A whole snapshot. Unless it was published, its file is removed when the last clone is dropped.
+/// It stays readable when a newer one replaces it. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct SnapshotFile(Arc<Contents>);
 
 #[derive(Debug)]
 struct Contents {
-    disk: Arc<dyn Disk>,
+    temporary: Temporary,
     file: Arc<dyn DiskFile>,
-    name: String,
     at: LogPosition,
     header: Bytes,
     bytes: u64,
@@ -207,8 +236,8 @@ struct Contents {
 }
 
 impl SnapshotFile {
-    fn open(disk: &Arc<dyn Disk>, name: String) -> Result<Self, DiskError> {
-        let file = disk.open(&name)?;
+    fn open(disk: &Arc<dyn Disk>, name: &str) -> Result<Self, DiskError> {
+        let file = disk.open(name)?;
         let mut chunks = Chunks::new(file.clone());
         let first = chunks
             .next()
@@ -219,8 +248,7 @@ impl SnapshotFile {
             index: header.try_get_u64_le().unwrap_or_default(),
         };
         Ok(Self(Arc::new(Contents {
-            disk: disk.clone(),
-            name,
+            temporary: Temporary::new(disk, None),
             at,
             header,
             bytes: file.size()?,
@@ -231,7 +259,7 @@ impl SnapshotFile {
 
     /// The disk that holds the snapshot.
     pub(crate) fn disk(&self) -> &Arc<dyn Disk> {
-        &self.0.disk
+        &self.0.temporary.disk
     }
 
     /// The last entry that the snapshot contains.

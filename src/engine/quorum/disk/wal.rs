@@ -144,6 +144,30 @@ impl Wal {
         Ok((wal, log.recovered))
     }
 
+    /// Makes the log continue the snapshot that ends with the entry `last`, and updates `recovered`.
+    ///
+    /// A crash can come between the publication of a snapshot and the purge of the log. If the log
+    /// lacks that entry, its own entries are either in the snapshot, or conflict with a committed
+    /// entry and were never committed. So they are dropped.
+    ///
+    /// # Errors
+    ///
+    /// As [`write`](Self::write).
+    pub(crate) fn continue_snapshot(
+        &mut self,
+        last: LogPosition,
+        recovered: &mut Recovered,
+    ) -> Result<(), DiskError> {
+        let has_entry = recovered.entries.iter().any(|entry| entry.at == last);
+        if has_entry || recovered.purged == Some(last) {
+            return Ok(());
+        }
+        self.write(&[Change::TruncateAfter(Some(last.index)), Change::Purge(last)])?;
+        recovered.entries.clear();
+        recovered.purged = Some(last);
+        self.tidy()
+    }
+
     /// Writes all changes and returns when they are durable, after one sync.
     ///
     /// # Errors

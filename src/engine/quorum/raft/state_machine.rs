@@ -112,11 +112,21 @@ impl RaftStateMachine<Types> for StateMachine {
         meta: &RaftSnapshotMeta,
         file: SnapshotFile,
     ) -> io::Result<()> {
+        // The entries after that position would be applied twice, or not at all.
+        let position = SnapshotMeta::from(meta).last.unwrap_or_default().into();
+        if file.at() != position {
+            let found = file.at();
+            let error = format!("expected the snapshot at {position:?}, found {found:?}");
+            return Err(io::Error::other(error));
+        }
         // The memory limit has no room for two states.
         let (done, discarded) = oneshot::channel();
         self.tell(FromLog::Discard { done }).await?;
         discarded.await.map_err(io::Error::other)?;
-        let machine = read(file).await?;
+        let machine = read(file.clone()).await?;
+        let snapshots = self.snapshots.clone();
+        let publish = move || snapshots.publish(&file);
+        self.snapshots.disk().run(publish).await??;
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         let term = Term(meta.last_log_id.map_or(0, |last| last.leader_id.term));
@@ -174,10 +184,10 @@ impl RaftSnapshotBuilder<Types> for Builder {
                 let chunk = postcard::to_stdvec(&chunk).map_err(io::Error::other)?;
                 file.push(&chunk)?;
             }
-            io::Result::Ok(file.finish()?)
+            let file = file.finish()?;
+            snapshots.publish(&file)?;
+            io::Result::Ok(file)
         };
-        let snapshot = self.snapshots.disk().run(write).await??;
-        let meta = self.meta.clone();
-        Ok(Snapshot { meta, snapshot })
+        snapshot_of(self.snapshots.disk().run(write).await??)
     }
 }

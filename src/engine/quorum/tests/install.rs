@@ -2,14 +2,17 @@
 
 use std::sync::Arc;
 
+use tracing::Level;
+
 use crate::clerk::status;
 use crate::config::MAX_PAYLOAD_BYTES;
+use crate::engine::quorum::disk::simulated::Fault;
 use crate::engine::quorum::entry::Membership;
 use crate::engine::quorum::link::Client;
 use crate::engine::quorum::protocol::{
     Append, Appended, Installed, Position, SnapshotMeta, SnapshotPart, Unanswered, Vote,
 };
-use crate::engine::quorum::tests::fixtures::{Member, TIMEOUT, cluster};
+use crate::engine::quorum::tests::fixtures::{Log, Member, TIMEOUT, cluster};
 use crate::machine::{Command, Machine};
 use crate::rpc::{Batcher, Purpose, dial, without_deadline};
 use crate::service::Versions;
@@ -92,6 +95,12 @@ impl Follower {
         self.client.install(without_deadline(), part).await.unwrap()
     }
 
+    fn snapshot_files(&self) -> Vec<String> {
+        let mut names = self.member.disk.names();
+        names.retain(|name| name.starts_with("snapshot"));
+        names
+    }
+
     /// Returns the index of the last applied entry, and the op of the state.
     async fn applied(&self) -> (u64, u64) {
         let servers = Servers::of([self.member.address.clone()]).unwrap();
@@ -107,13 +116,30 @@ const fn at(term: u64, index: u64) -> Position {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_snapshot_of_a_deposed_leader_is_not_installed_at_the_position_of_an_older_one() {
+async fn the_snapshot_of_a_deposed_leader_leaves_no_file_and_an_older_one_can_follow() {
     let follower = Follower::start().await;
     let done = Ok(Installed::Done(follower.vote(20)));
     assert_eq!(follower.install(19, at(19, 5_000)).await, done);
+    assert_eq!(follower.snapshot_files(), [""; 0]);
     assert_eq!(follower.install(20, at(19, 1_000)).await, done);
-    let (index, op) = follower.applied().await;
-    assert_eq!(index, op);
+    assert_eq!(follower.applied().await, (1_000, 1_000));
+    let name = format!("snapshot-{:020}-{:020}", 19, 1_000);
+    assert_eq!(follower.snapshot_files(), [name]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_that_does_not_fit_on_the_disk_costs_only_a_warning() {
+    let warnings = Log::record(Level::WARN);
+    let follower = Follower::start().await;
+    let disk = &follower.member.disk;
+    // Creating the file and writing its header take three operations.
+    disk.fail_at(disk.operations() + 4, Fault::Full);
+    assert_eq!(follower.install(20, at(20, 1_000)).await, Err(Unanswered));
+    assert!(warnings.text().contains("a snapshot could not be stored"));
+    assert_eq!(follower.snapshot_files(), [""; 0]);
+    disk.repair();
+    follower.install(20, at(20, 1_000)).await.unwrap();
+    assert_eq!(follower.applied().await, (1_000, 1_000));
 }
 
 #[tokio::test(start_paused = true)]

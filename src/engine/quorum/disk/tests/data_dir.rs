@@ -55,7 +55,8 @@ fn a_directory_keeps_its_identity_its_log_and_its_snapshot() {
         .begin(entry(1, 0, 0).at, b"header")
         .expect("a file");
     snapshot.push(b"chunk").expect("written");
-    snapshot.finish().expect("written");
+    let published = snapshots.publish(&snapshot.finish().expect("written"));
+    published.expect("renamed");
     data.store(super::super::Format::Original, b"cluster")
         .expect("written");
     drop((data, writer, snapshots));
@@ -76,10 +77,12 @@ fn a_snapshot_knows_its_size_and_its_age_also_when_it_is_opened_again() {
     let (_directory, path) = place();
     let (data, _) = DataDir::open(&path).expect("it is made");
     let store = || SnapshotStore::open(data.disk()).expect("a store");
-    let begun = store().begin(entry(1, 0, 0).at, b"header");
+    let first = store();
+    let begun = first.begin(entry(1, 0, 0).at, b"header");
     let mut writer = begun.expect("a file");
     writer.push(b"chunk").expect("written");
     let written = writer.finish().expect("written");
+    first.publish(&written).expect("renamed");
     let names = data.disk().list().expect("a list");
     let name = names.iter().find(|name| name.starts_with("snapshot-"));
     let file = fs::metadata(path.join(name.expect("there is one")));

@@ -24,7 +24,9 @@ fn write(store: &SnapshotStore, index: u64) -> Result<SnapshotFile, DiskError> {
     for chunk in chunks(index) {
         writer.push(&chunk)?;
     }
-    writer.finish()
+    let file = writer.finish()?;
+    store.publish(&file)?;
+    Ok(file)
 }
 
 /// Reads the current snapshot, and checks that nothing in it is of another one.
@@ -65,18 +67,24 @@ fn a_snapshot_that_is_late_does_not_replace_a_newer_one() {
     let store = open(&disk).expect("no damage");
     let late = store.begin(at(7), b"late").expect("a file");
     write(&store, 10).expect("written");
-    assert_eq!(late.finish().expect("written").at(), at(10));
+    store
+        .publish(&late.finish().expect("written"))
+        .expect("no error");
     assert_eq!(read(&store).expect("no damage"), Some(10));
     assert_eq!(disk.names().len(), 1);
 }
 
 #[test]
-fn a_snapshot_that_is_not_finished_leaves_nothing() {
+fn a_snapshot_that_is_not_published_leaves_nothing() {
     let disk = written();
     let store = open(&disk).expect("no damage");
     drop(store.begin(at(10), b"dropped").expect("a file"));
     assert_eq!(disk.names().len(), 1);
-    let lost = store.begin(at(10), b"lost in a crash").expect("a file");
+    let finished = |header| store.begin(at(10), header)?.finish();
+    drop(finished(b"finished and dropped").expect("written"));
+    assert_eq!(disk.names().len(), 1);
+    let lost = finished(b"lost in a crash").expect("written");
+    assert_eq!(read(&store).expect("no damage"), Some(5));
     assert_eq!(disk.names().len(), 2);
     let store = open(&disk).expect("no damage");
     assert_eq!(disk.names().len(), 1);

@@ -10,6 +10,7 @@ use openraft::storage::{
     StorageHelper,
 };
 use openraft::testing::log::{StoreBuilder, Suite};
+use openraft::type_config::alias::SnapshotOf;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
@@ -17,8 +18,9 @@ use tokio::time::Instant;
 use super::super::log_store::LogStore;
 use super::super::state_machine::{FromLog, StateMachine};
 use super::super::types::{RaftEntry, RaftVote, Types, entry_of};
+use crate::engine::quorum::Storage;
 use crate::engine::quorum::disk::simulated::{SimulatedDisk, SimulatedWriter};
-use crate::engine::quorum::disk::{DataDir, SnapshotStore, Wal};
+use crate::engine::quorum::disk::{DataDir, SnapshotFile, SnapshotStore, Wal};
 use crate::engine::quorum::entry::Entry;
 use crate::engine::quorum::metadata::tests::store_on;
 use crate::engine::quorum::protocol::{Position, Vote};
@@ -107,39 +109,79 @@ async fn the_store_passes_the_tests_of_openraft() {
     tested.expect("no test fails");
 }
 
-fn blank(index: u64) -> RaftEntry {
-    entry_of(
-        Position {
-            term: Term(1),
-            index,
-        },
-        Entry::Blank.encode(),
-    )
-    .expect("an entry")
+fn entry(term: u64, index: u64) -> RaftEntry {
+    let term = Term(term);
+    entry_of(Position { term, index }, Entry::Blank.encode()).expect("an entry")
 }
 
-/// A member stores each snapshot before openraft sees it, so the snapshot can be ahead of the log.
-#[tokio::test(start_paused = true)]
-async fn a_stored_snapshot_stands_in_for_entries_that_a_crash_has_lost() {
-    let disk = SimulatedDisk::default();
-    let snapshots = || SnapshotStore::open(Arc::new(disk.clone())).expect("a sound disk");
+fn machine_on(snapshots: &SnapshotStore) -> StateMachine {
     let (driver, entries) = mpsc::channel(1);
-    let _driving = Guard(tokio::spawn(drive(entries)).abort_handle());
-    let mut machine = StateMachine::new(driver.clone(), snapshots());
-    let applied = futures::stream::iter([Ok((blank(9), None))]);
+    tokio::spawn(drive(entries));
+    StateMachine::new(driver, snapshots.clone())
+}
+
+/// Publishes a snapshot that ends with `last`.
+async fn snapshot_at(
+    snapshots: &SnapshotStore,
+    last: RaftEntry,
+) -> SnapshotOf<Types, SnapshotFile> {
+    let mut machine = machine_on(snapshots);
+    let applied = futures::stream::iter([Ok((last, None))]);
     machine.apply(applied).await.expect("applied");
     let mut builder = machine.get_snapshot_builder().await;
-    builder.build_snapshot().await.expect("stored");
+    builder.build_snapshot().await.expect("stored")
+}
 
-    let mut log = log_on(SimulatedDisk::new(7));
-    log.blocking_append((0..3).map(blank))
-        .await
-        .expect("written");
-    let mut machine = StateMachine::new(driver, snapshots());
-    let mut restart = StorageHelper::new(&mut log, &mut machine).with_id(MemberId(1));
-    restart.get_initial_state().await.expect("it starts");
-    let state = log.get_log_state().await.expect("no error");
-    assert_eq!(state.last_log_id, Some(blank(9).log_id));
+fn open(disk: &SimulatedDisk) -> (LogStore, SnapshotStore) {
+    let storage = Storage::simulated(disk).expect("no damage");
+    let (recovered, writer) = storage.log;
+    let log = LogStore::new(recovered, writer, store_on(disk)).expect("a log");
+    (log, storage.dir.snapshots().clone())
+}
+
+/// A crash comes before the purge, or in a release up to 0.11.0 even before the truncation.
+#[tokio::test(start_paused = true)]
+async fn a_member_starts_from_its_snapshot_and_keeps_only_a_log_that_continues_it() {
+    // Each case has the term and the last index of the log, and its end after the start.
+    for (term, last, expected) in [
+        (2, 20, entry(2, 20)),
+        (2, 3, entry(2, 9)),
+        (1, 3, entry(2, 9)),
+        (1, 9, entry(2, 9)),
+        (1, 20, entry(2, 9)),
+        (3, 3, entry(2, 9)),
+    ] {
+        let disk = SimulatedDisk::new(7);
+        let (mut log, snapshots) = open(&disk);
+        let voted = log.save_vote(&vote(term, 1, true).into()).await;
+        voted.expect("written");
+        let entries = (0..=last).map(|index| entry(term, index));
+        log.blocking_append(entries).await.expect("written");
+        snapshot_at(&snapshots, entry(2, 9)).await;
+
+        // The second start reads what the first has written.
+        let next = entry(4, expected.log_id.index + 1);
+        for (expected, appended) in [(expected, Some(next.clone())), (next, None)] {
+            let (mut log, snapshots) = open(&disk);
+            let mut machine = machine_on(&snapshots);
+            let mut start = StorageHelper::new(&mut log, &mut machine).with_id(MemberId(1));
+            start.get_initial_state().await.expect("it starts");
+            let state = log.get_log_state().await.expect("no error");
+            assert_eq!(state.last_log_id, Some(expected.log_id), "{term}, {last}");
+            log.blocking_append(appended).await.expect("written");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_is_installed_only_at_its_own_position() {
+    let older = snapshot_at(&no_snapshots(), entry(1, 5)).await;
+    let newer = snapshot_at(&no_snapshots(), entry(1, 5_000)).await;
+    let mut machine = machine_on(&no_snapshots());
+    let installed = machine.install_snapshot(&older.meta, newer.snapshot).await;
+    let error = installed.expect_err("another position").to_string();
+    assert!(error.contains("expected the snapshot at"), "{error}");
+    assert_eq!(machine.applied_state().await.expect("no error").0, None);
 }
 
 /// A leader whose disk was busy removing its old log would call nobody, and be replaced.
