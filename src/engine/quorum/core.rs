@@ -29,6 +29,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+pub(super) use self::digests::DivergedLeader;
 use self::digests::RecentDigests;
 pub(super) use self::election::{ElectionTimer, LeaderLink};
 use self::leadership::Leadership;
@@ -55,6 +56,10 @@ const GENESIS_RETRY_DELAY: Duration = Duration::from_millis(20);
 /// How long a link may take to learn the version of a new member, before clients are told that the
 /// member is outdated. 4 s: two dials, and well below the timeout of a call.
 const FIRST_CONTACT: Duration = Duration::from_secs(4);
+
+/// What to do about a divergence. The steps depend on how many members are wrong.
+pub(super) const REPAIR: &str = "keep all data directories, and follow \"Diverged members\" in the \
+                                 manual";
 
 /// The settings of a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -132,6 +137,7 @@ pub(super) enum Effect<T> {
         round: Round,
     },
     Report(LeaderEvent),
+    ReportDivergence(DivergedLeader),
 }
 
 /// The answer to a request.
@@ -148,12 +154,21 @@ pub(super) enum Fault {
     Unreadable(#[from] UnreadableEntry),
     #[error(
         "the states of two members differ: at op {op} this one has digest {ours}, the leader \
-         {theirs}"
+         {theirs}; {REPAIR}"
     )]
     Diverged {
         op: OpNumber,
         ours: Digest,
         theirs: Digest,
+    },
+    #[error(
+        "the states of two members differ: at the start of term {term} this one is at op {ours}, \
+         ahead of the leader's {theirs}; {REPAIR}"
+    )]
+    Ahead {
+        term: Term,
+        ours: OpNumber,
+        theirs: OpNumber,
     },
 }
 
@@ -222,7 +237,7 @@ impl<T> Core<T> {
     pub(super) fn restore(&mut self, machine: Machine, term: Term) {
         self.machine.replace_state(machine);
         self.last_term = term;
-        self.digests = RecentDigests::default();
+        self.digests = RecentDigests::after_snapshot(term);
     }
 
     /// See [`Machine::keep_history`].
@@ -457,7 +472,10 @@ impl<T> Core<T> {
                 self.begin(Machine::new(base).of_cluster(cluster).following_clock());
             }
             Entry::Batch(batch) => {
-                self.digests.compare(batch.checkpoint)?;
+                let diverged = self
+                    .digests
+                    .compare(&self.machine, term, batch.checkpoint)?;
+                effects.extend(diverged.map(Effect::ReportDivergence));
                 let machine = &mut self.machine;
                 let settings = &self.settings;
                 match &mut self.role {

@@ -18,6 +18,7 @@ use super::entry::Round;
 use super::metadata::{ClusterIdentity, KnownVersions};
 use super::raft::{Consensus, FromLog, Stopped};
 use super::raft_state::{RaftRole, RaftState};
+use super::report::report_divergence;
 use crate::engine::busy_poll::busy_poll;
 use crate::engine::history::HistoryKeeper;
 use crate::engine::inbox::{ClientInbox, LINGER, MAX_ROUND, YIELDS};
@@ -330,6 +331,7 @@ impl Driver {
                 }
                 Effect::Confirm { term, round } => self.confirm(term, round),
                 Effect::Report(event) => report_leader(&event, &self.metrics),
+                Effect::ReportDivergence(leader) => report_divergence(leader),
             }
         }
         self.effects = effects;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Shared;
+use super::core::{DivergedLeader, REPAIR};
 use super::entry::Membership;
 use super::raft_state::RaftState;
 use super::status::Outage;
@@ -148,6 +149,13 @@ impl Shared {
             None => {}
         }
     }
+}
+
+pub(super) fn report_divergence(DivergedLeader { term, ours, theirs }: DivergedLeader) {
+    tracing::error!(
+        "the states of two members differ: the leader of term {term} was at op {theirs}, ahead of \
+         this member's {ours}, and may have granted held locks; {REPAIR}"
+    );
 }
 
 fn report_peers(peers: &[PeerStatus], episodes: &mut BTreeMap<MemberId, Episode>) {

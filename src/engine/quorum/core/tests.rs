@@ -1,5 +1,6 @@
 //! Tests of the core, over a model of Raft that each test steps.
 
+mod divergence;
 mod driver;
 mod election;
 mod expiry;
@@ -14,7 +15,6 @@ use std::time::Duration;
 use self::world::World;
 use super::*;
 use crate::config::MAX_FRAME_BYTES;
-use crate::engine::quorum::entry::Batch;
 use crate::service::{AcquireOptions, Acquired, LockMode, Opened, Resource, Verb};
 use crate::types::{ClientId, LockName};
 
@@ -317,34 +317,6 @@ fn a_genesis_that_was_rejected_is_proposed_again() {
     world.pass(GENESIS_RETRY_DELAY);
     world.settle();
     assert!(world.cluster_of(A).is_some());
-}
-
-#[test]
-fn a_member_whose_state_differs_from_the_leaders_stops() {
-    let mut core = Core::<()>::new(world::settings(A));
-    let genesis = Entry::Genesis {
-        cluster: ClusterId(1),
-        base: OpNumber(10),
-    };
-    let batch = |checkpoint| {
-        Entry::Batch(Batch {
-            round: Round(0),
-            time: UnixTime(0),
-            checkpoint,
-            commands: vec![Command::Clock { time: UnixTime(5) }],
-        })
-    };
-    let mut commit = |entry: &Entry| {
-        let term = Term(1);
-        let entry = entry.encode();
-        let input = Input::Committed { term, entry };
-        core.step(Now::default(), input, &mut Vec::new())
-    };
-    assert_eq!(commit(&genesis), Ok(()));
-    assert_eq!(commit(&batch((OpNumber(0), Digest(0)))), Ok(()));
-    let theirs = Digest(1);
-    let differs = commit(&batch((OpNumber(11), theirs))).expect_err("another digest at op 11");
-    assert!(matches!(differs, Fault::Diverged { theirs: found, .. } if found == theirs));
 }
 
 #[test]

@@ -259,21 +259,6 @@ fn planned_commands_share_an_entry_which_waits_for_none_of_the_same_size() {
 }
 
 #[test]
-fn a_member_remembers_its_last_1024_states() {
-    let mut machine = Machine::default();
-    let mut digests = RecentDigests::default();
-    let ops = (0..=1_024).map(|time| {
-        let time = UnixTime(time);
-        machine.apply(&Command::Clock { time }, ISSUER);
-        digests.note(&machine);
-        machine.op()
-    });
-    let ops: Vec<_> = ops.collect();
-    let differs = |op| digests.compare((op, Digest(1))).is_err();
-    assert_eq!((differs(ops[0]), differs(ops[1])), (false, true));
-}
-
-#[test]
 fn a_member_that_discards_its_state_keeps_neither_locks_nor_digests() {
     let mut world = holding_x();
     let core = world.core(B);

@@ -318,6 +318,7 @@ impl State {
                     self.members[member].confirms.push_back((term, round));
                 }
                 Effect::Report(_) => {}
+                Effect::ReportDivergence(leader) => panic!("{leader:?}"),
             }
         }
     }

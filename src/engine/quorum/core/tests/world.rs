@@ -144,6 +144,7 @@ impl World {
                 }
                 Effect::Confirm { term, round } => self.members[member].asked.push((term, round)),
                 Effect::Report(event) => self.reports.push(event),
+                Effect::ReportDivergence(leader) => panic!("{leader:?}"),
             }
         }
     }
