@@ -326,6 +326,10 @@ impl<T> Core<T> {
             Input::Deposed => self.depose(effects),
             Input::Committed { term, entry } => {
                 debug_assert!(term >= self.last_term, "terms never decrease along the log");
+                // The entries of a successor can arrive before the news of its election.
+                if matches!(&self.role, Role::Leading(leadership) if leadership.term() < term) {
+                    self.depose(effects);
+                }
                 self.apply(now, term, Entry::decode(&entry)?, effects)?;
                 self.last_term = term;
                 self.consider_leading(now, effects);
@@ -479,11 +483,9 @@ impl<T> Core<T> {
                 let machine = &mut self.machine;
                 let settings = &self.settings;
                 match &mut self.role {
-                    Role::Leading(leadership) if leadership.term() == term => {
+                    Role::Leading(leadership) => {
                         leadership.apply(now, machine, settings, &batch, effects);
                     }
-                    // No caller waits for this batch here: this member is a follower, or a deposed
-                    // leader that applies its successor's entries.
                     _ => batch.commands.iter().for_each(|command| {
                         set_clock(machine, batch.time, command);
                         machine.apply(command, ISSUER);

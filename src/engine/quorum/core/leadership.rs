@@ -408,6 +408,13 @@ impl<T> Leadership<T> {
         batch: &Batch,
         effects: &mut Vec<Effect<T>>,
     ) {
+        // Batches enter the log in the order of their rounds. So an earlier one that is not applied
+        // was rejected, and this commit has overtaken that news.
+        while let Some(round) = self.proposed.front().map(|own| own.round)
+            && round < batch.round
+        {
+            self.rejected(now, machine, round, effects);
+        }
         let own = self.proposed.pop_front_if(|own| own.round == batch.round);
         if let Some(own) = &own {
             self.linger.committed(own.at, now);

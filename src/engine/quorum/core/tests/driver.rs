@@ -206,6 +206,36 @@ fn a_rejection_of_an_earlier_term_is_ignored() {
     assert_eq!(world.answer(call), Some(Ok(Answer::Call(true))));
 }
 
+/// The driver reads the log before it reads rejections.
+#[test]
+fn a_commit_may_overtake_the_rejection_of_an_earlier_batch() {
+    let mut world = World::begun_by(A);
+    let rejected = world.lock(A, 1, "x");
+    let rejection = world.reject_last_silently(A);
+    let committed = world.lock(A, 2, "y");
+    world.commit();
+    world.step(A, rejection);
+    let next = world.lock(A, 3, "x");
+    world.settle();
+    assert_eq!(world.answer(rejected), Some(Err(Refusal::NotReady)));
+    for call in [committed, next] {
+        assert_eq!(world.answer(call), Some(Ok(Answer::Call(true))));
+    }
+}
+
+/// The driver reads the log before it reads the role. The old leader knows nothing of the lease
+/// that its successor counts for that grant.
+#[test]
+fn a_leader_answers_no_retry_from_the_entries_of_its_successor() {
+    let mut world = World::begun_by(A);
+    world.elect(B);
+    world.settle();
+    world.acquire(B, 1, "x");
+    world.settle();
+    let retry = world.acquire(A, 1, "x");
+    assert_eq!(world.answer(retry), Some(Err(Refusal::NotReady)));
+}
+
 #[test]
 fn a_change_of_members_ends_the_polls_with_a_new_view() {
     let mut world = World::begun_by(A);

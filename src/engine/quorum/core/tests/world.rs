@@ -238,10 +238,16 @@ impl World {
 
     /// Makes Raft reject the last proposal of a member.
     pub(super) fn reject_last(&mut self, member: usize) {
+        let rejection = self.reject_last_silently(member);
+        self.step(member, rejection);
+        self.flush(member);
+    }
+
+    /// The same, but returns the rejection instead of telling the member.
+    pub(super) fn reject_last_silently(&mut self, member: usize) -> Input<u32> {
         let (term, round) = self.members[member].proposed.take().expect("a proposal");
         self.tail.pop();
-        self.step(member, Input::Rejected { term, round });
-        self.flush(member);
+        Input::Rejected { term, round }
     }
 
     /// Lets time pass, and wakes each member whose timer is due.
