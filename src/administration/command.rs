@@ -135,12 +135,19 @@ impl Command {
     /// [`CommandError`].
     pub async fn transfer(mut self, member: MemberId) -> Result<(), CommandError> {
         let leader = self.search.leader(self.deadline).await?;
-        let transfer = async |client: &Client| client.transfer(without_deadline(), member).await;
+        // A failed handover is not repeated, because each one pauses all calls.
+        let transfer = async |client: &Client| {
+            Ok(match client.transfer(without_deadline(), member).await? {
+                Err(Refused::Failed(why)) => Ok(Err(why)),
+                reply => reply.map(Ok),
+            })
+        };
         match self.repeat(leader, transfer, |_| false).await {
+            Ok(ended) => ended.map_err(CommandError::Unknown),
             // A refusal is final even after an unanswered attempt: a transfer is not in the log,
             // and ends with the term of the leader that began it.
-            refused @ Err(CommandError::Refused(_)) => refused,
-            transferred => transferred.map_err(|error| self.in_doubt(error)),
+            Err(refused @ CommandError::Refused(_)) => Err(refused),
+            Err(error) => Err(self.in_doubt(error)),
         }
     }
 

@@ -18,7 +18,7 @@ use futures::future::{FutureExt as _, join_all, try_join};
 use tokio::time::timeout;
 
 use super::Shared;
-use super::raft_state::{RaftRole, RaftState};
+use super::raft_state::RaftState;
 use crate::administration::{self, ReachError, Refused, Roster};
 use crate::engine::EngineFailure;
 use crate::rpc::{DialError, Rejection, without_deadline};
@@ -51,11 +51,7 @@ impl Shared {
             let disconnected = timeout(CHECK_INTERVAL, self.leader_disconnected.notified());
             let may_be_removed = disconnected.await.is_ok() || self.is_removed();
             let raft_state = self.raft_state.borrow().clone();
-            if self
-                .consensus
-                .get()
-                .is_some_and(|it| it.progress().is_followed())
-            {
+            if self.is_followed() {
                 self.provisional.clear();
             } else if !self.hears_leader() {
                 self.provisional.note_leaderless();
@@ -92,8 +88,15 @@ impl Shared {
 
     fn is_active_member(&self, raft_state: &RaftState) -> bool {
         let members = &raft_state.membership.members;
-        let has_leader = raft_state.role == RaftRole::Leader || self.hears_leader();
+        let has_leader = self.is_followed() || self.hears_leader();
         has_leader && members.get(&self.me) == Some(&self.address)
+    }
+
+    /// Whether this member leads a majority. Its role says too little: nobody tells a leader that
+    /// was replaced and then removed.
+    fn is_followed(&self) -> bool {
+        let consensus = self.consensus.get();
+        consensus.is_some_and(|it| it.progress().is_followed())
     }
 
     /// The members in this member's log.
@@ -192,13 +195,17 @@ impl Shared {
         None
     }
 
+    /// Returns the answer of a server of this cluster. Any other server may have taken the address
+    /// of a lost member.
     async fn ask_at(&self, address: &Addr) -> Option<Result<(), Refused>> {
         let connecting = administration::connect(&self.network, address);
         let client = timeout(self.timeouts.reach, connecting).await.ok()?.ok()?;
         // The timeout is doubled, because the leader first looks for a copy of this member at its
         // old address.
         let located = client.locate(without_deadline(), self.me, self.address.clone());
-        timeout(2 * self.timeouts.reach, located).await.ok()?.ok()
+        let replies = try_join(client.describe(without_deadline()), located);
+        let (it, answer) = timeout(2 * self.timeouts.reach, replies).await.ok()?.ok()?;
+        (it.cluster == *self.cluster.borrow()).then_some(answer)
     }
 
     fn report_refusal(&self, refused: &Refused) {

@@ -8,6 +8,7 @@ mod compaction;
 mod config;
 mod contact;
 mod election;
+mod handover;
 mod heartbeat;
 mod log_store;
 mod membership;
@@ -23,7 +24,7 @@ mod types;
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -94,7 +95,7 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// Whether a majority has answered this leader lately.
+    /// Whether a majority has answered this leader lately, and it has not handed over.
     pub(super) const fn is_followed(&self) -> bool {
         self.is_followed
     }
@@ -265,7 +266,7 @@ impl Consensus {
     }
 
     pub(super) fn progress(&self) -> Progress {
-        let leads = self.raft.server_metrics().borrow_watched().state == ServerState::Leader;
+        let leads = self.leading_term().is_some();
         let is_followed = leads && self.is_majority(|member| self.is_followed_by(member));
         let metrics = self.raft.data_metrics();
         let metrics = metrics.borrow_watched();
@@ -280,17 +281,6 @@ impl Consensus {
             log_bytes: self.disk.bytes(),
             is_followed,
         }
-    }
-
-    /// Hands leadership to another member. This member proposes nothing more in its term, and calls
-    /// no follower. So if `to` does not take over, the others soon elect somebody.
-    pub(super) async fn hand_over(&self, to: MemberId) -> Result<(), Stopped> {
-        if to == self.me {
-            return Ok(());
-        }
-        let term = self.own().await?.vote.term;
-        self.handed_over.store(term.0, Ordering::Relaxed);
-        Ok(self.raft.trigger().transfer_leader(to).await?)
     }
 
     /// The members, as this leader sees them. Nobody leads if no majority has answered it lately.
@@ -316,13 +306,6 @@ impl Consensus {
             }
         });
         members.collect()
-    }
-
-    /// The member to hand leadership to: of the others that vote and answer, the least behind.
-    pub(super) fn successor(&self) -> Option<MemberInfo> {
-        let others = self.members().into_iter();
-        let able = others.filter(|it| it.member != self.me && it.votes && it.answers);
-        able.min_by_key(|it| it.lag.unwrap_or(u64::MAX))
     }
 }
 

@@ -60,11 +60,13 @@ impl Addresses {
     /// The address of a member; `None` if the membership does not list it.
     pub(super) fn of(&self, member: MemberId) -> Option<Addr> {
         let raft_state = self.raft_state.borrow();
-        let listed = raft_state.membership.members.get(&member)?;
-        let moves = self.moves.lock().unwrap_or_else(PoisonError::into_inner);
-        // An override ends when the membership changes that member's address.
-        let current = moves.get(&member).filter(|it| it.from == *listed);
-        Some(current.map_or(listed, |it| &it.to).clone())
+        let members = &raft_state.membership.members;
+        let mut moves = self.moves.lock().unwrap_or_else(PoisonError::into_inner);
+        // An override ends for good when the membership changes that member's address, because the
+        // member may move back.
+        moves.retain(|id, it| members.get(id) == Some(&it.from));
+        let listed = members.get(&member)?;
+        Some(moves.get(&member).map_or(listed, |it| &it.to).clone())
     }
 
     /// Notes where members are now.

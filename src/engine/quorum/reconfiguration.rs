@@ -200,6 +200,25 @@ impl Administrator {
         }
     }
 
+    /// Refuses a handover that would fail, and leave the cluster without a leader.
+    fn check_successor(&self, consensus: &Consensus, member: MemberId) -> Result<(), Refused> {
+        if consensus.can_take_over(member) {
+            return Ok(());
+        }
+        let why = "it cannot connect to the leader, so it cannot take over; check firewalls and \
+                   --advertise";
+        Err(self.unfit(member, why))
+    }
+
+    /// Says why `member` cannot become the leader.
+    fn unfit(&self, member: MemberId, why: &str) -> Refused {
+        let Some(address) = self.0.addresses.of(member) else {
+            return Refused::Unknown(member);
+        };
+        let why = why.to_owned();
+        Refused::Unreachable { address, why }
+    }
+
     /// Transfers leadership to `member`.
     async fn hand_over(&self, consensus: &Consensus, member: MemberId) -> Result<(), Refused> {
         let term = self.raft_state().term;
@@ -367,7 +386,12 @@ impl Administration for Administrator {
         if member == self.0.me {
             // The next leader removes this member, so the cluster is never without a leader.
             let next = consensus.successor().ok_or(Refused::Last(member))?;
+            self.check_successor(consensus, next.member)?;
             let handed_over = self.hand_over(consensus, next.member).await;
+            // The caller would ask this member again, and so begin another handover.
+            if handed_over.is_err() && self.leading().is_ok() {
+                return Err(self.unfit(next.member, "it did not take over"));
+            }
             let leader = handed_over.ok().map(|()| next.address);
             return Err(Refused::NotLeader { leader });
         }
@@ -382,15 +406,15 @@ impl Administration for Administrator {
         // A failed transfer costs an election, so the target must be ready before the transfer
         // begins.
         if self.count_ready(&[member]).await? == 0 {
-            let address = self
-                .0
-                .addresses
-                .of(member)
-                .ok_or(Refused::Unknown(member))?;
-            let why =
-                "it is stopping, is behind or does not respond, and did not take over".to_owned();
-            return Err(Refused::Unreachable { address, why });
+            let why = "it is stopping, is behind or does not respond, and did not take over";
+            return Err(self.unfit(member, why));
         }
+        // The permit keeps out a removal of the target, which may also have come first.
+        let _permit = self.change_permit(consensus).await?;
+        if !self.raft_state().membership.votes(member) {
+            return Err(Refused::Unknown(member));
+        }
+        self.check_successor(consensus, member)?;
         self.hand_over(consensus, member).await
     }
 

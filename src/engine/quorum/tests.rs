@@ -2,4 +2,6 @@
 
 mod catch_up;
 pub(super) mod fixtures;
+mod handover;
 mod install;
+mod moves;

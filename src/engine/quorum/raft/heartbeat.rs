@@ -11,7 +11,6 @@ use std::sync::atomic::Ordering;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::Fatal;
 use tokio::sync::oneshot;
@@ -36,11 +35,13 @@ impl Consensus {
     pub(super) async fn send_heartbeats(&self) -> Result<Infallible, Stopped> {
         loop {
             sleep(self.timeouts.heartbeat).await;
+            self.limit_handover();
             let Some(term) = self.leading_term() else {
                 continue;
             };
             if let Some(why) = self.handicap()
                 && let Some(next) = self.successor()
+                && self.can_take_over(next.member)
             {
                 tracing::warn!("handing over to member {}: {why}", next.member);
                 self.hand_over(next.member).await?;
@@ -49,27 +50,6 @@ impl Consensus {
                 self.raft.trigger().heartbeat().await?;
             }
         }
-    }
-
-    /// Why this member should not lead.
-    fn handicap(&self) -> Option<&'static str> {
-        if self.is_stalled() {
-            return Some("the disk has stalled");
-        }
-        let is_one_way = |id| self.links.health(id).is_some_and(|it| it.is_one_way);
-        // The members that cannot connect must be a majority by themselves. Fewer could not elect a
-        // successor, because the successor cannot ask this member for its vote.
-        self.is_quorum(|id| is_one_way(id) && self.links.reaches(id))
-            .then_some("a majority cannot connect to this member; check firewalls and --advertise")
-    }
-
-    /// The term in which this member leads, unless it has handed over.
-    fn leading_term(&self) -> Option<Term> {
-        let metrics = self.raft.server_metrics();
-        let metrics = metrics.borrow_watched();
-        let term = metrics.vote.leader_id.term;
-        let has_handed_over = self.handed_over.load(Ordering::Relaxed) == term;
-        (metrics.state == ServerState::Leader && !has_handed_over).then_some(Term(term))
     }
 
     /// Whether this member's disk works, and the member reaches a majority.
@@ -86,7 +66,7 @@ impl Consensus {
         self.is_quorum(|id| id == self.me || agree(id))
     }
 
-    fn is_quorum(&self, includes: impl Fn(MemberId) -> bool) -> bool {
+    pub(super) fn is_quorum(&self, includes: impl Fn(MemberId) -> bool) -> bool {
         let membership = self
             .raft
             .server_metrics()

@@ -12,10 +12,11 @@ use tracing::subscriber::{DefaultGuard, NoSubscriber, set_default};
 use tracing::{Dispatch, Level};
 
 use crate::administration::{Client, connect, form};
-use crate::clerk::Clerk;
+use crate::clerk::{Clerk, status};
 use crate::rpc::{Purpose, dial, without_deadline};
 use crate::server::simulated::SimulatedDisk;
 use crate::server::{MemberOptions, Server};
+use crate::service::ServerStatus;
 use crate::testkit::wait_until;
 use crate::transport::{Addr, MemoryNetwork, Network, Servers, Stream};
 use crate::types::{ClusterId, MemberId};
@@ -38,8 +39,18 @@ impl Member {
         address: Addr,
         disk: SimulatedDisk,
     ) -> Self {
+        Self::start_on(network, network, address, disk).await
+    }
+
+    /// Starts a member that has its `own` view of the network.
+    pub(crate) async fn start_on(
+        own: &Arc<dyn Network>,
+        network: &Arc<dyn Network>,
+        address: Addr,
+        disk: SimulatedDisk,
+    ) -> Self {
         let mut options = MemberOptions::new("unused".into(), address.clone());
-        options.network = network.clone();
+        options.network = own.clone();
         options.timing.drain_timeout = Duration::from_hours(2);
         let server = Server::bind_simulated(options, &disk).await.unwrap();
         let stop = CancellationToken::new();
@@ -63,8 +74,19 @@ impl Member {
             let client = dial(&**network, &self.address, Purpose::Client).await;
             clients.push(client.unwrap());
         }
-        self.stop.cancel();
+        self.stop();
         clients
+    }
+
+    /// Asks the member to stop.
+    pub(crate) fn stop(&self) {
+        self.stop.cancel();
+    }
+
+    pub(crate) async fn status(&self, network: &Arc<dyn Network>) -> ServerStatus {
+        let servers = Servers::of([self.address.clone()]).unwrap();
+        let report = status(network, &servers, TIMEOUT).await.remove(0);
+        report.status.unwrap()
     }
 
     /// The number of members, if this one leads.

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use tracing::Level;
 
-use crate::clerk::status;
 use crate::config::MAX_PAYLOAD_BYTES;
 use crate::engine::quorum::disk::simulated::Fault;
 use crate::engine::quorum::entry::Membership;
@@ -12,11 +11,11 @@ use crate::engine::quorum::link::Client;
 use crate::engine::quorum::protocol::{
     Append, Appended, Installed, Position, SnapshotMeta, SnapshotPart, Unanswered, Vote,
 };
-use crate::engine::quorum::tests::fixtures::{Log, Member, TIMEOUT, cluster};
+use crate::engine::quorum::tests::fixtures::{Log, Member, cluster};
 use crate::machine::{Command, Machine};
 use crate::rpc::{Batcher, Purpose, dial, without_deadline};
 use crate::service::Versions;
-use crate::transport::{Network, Servers};
+use crate::transport::Network;
 use crate::types::{ClusterId, MemberId, OpNumber, ServerId, Term, UnixTime};
 
 /// A member whose peers have exited, and a connection to it in the name of one of them.
@@ -103,9 +102,7 @@ impl Follower {
 
     /// Returns the index of the last applied entry, and the op of the state.
     async fn applied(&self) -> (u64, u64) {
-        let servers = Servers::of([self.member.address.clone()]).unwrap();
-        let report = status(&self.network, &servers, TIMEOUT).await.remove(0);
-        let status = report.status.unwrap();
+        let status = self.member.status(&self.network).await;
         (status.member.unwrap().applied.unwrap(), status.op.0)
     }
 }
