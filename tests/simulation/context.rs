@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use lockservice::clerk::{Clerk, ClerkBuilder, ServerReport, is_whole, status};
 use lockservice::config::CALL_TIMEOUT;
+use lockservice::service::RoleName;
 use lockservice::testkit::Recorder;
 use lockservice::testkit::invariants::FinalState;
 use lockservice::transport::{Network, Servers};
@@ -20,6 +21,7 @@ use super::fault_scheduler::ServerFaults;
 use super::http::Gateways;
 use super::lock_model::LockModel;
 use super::network::{ClientNetwork, Faults, HOSTS, client_host, owner_host};
+use super::replicas::Replicas;
 use super::rng::Rng;
 use super::run::RunSpec;
 
@@ -67,7 +69,7 @@ struct Inner {
     recorder: Recorder,
     actions: RefCell<Vec<HostAction>>,
     running: Vec<Cell<bool>>,
-    /// Which servers may end by themselves, as their disks fail.
+    /// Which servers may end with an error of their disks.
     fragile: Vec<Cell<bool>>,
     /// How long a clerk may try.
     timeout: Duration,
@@ -79,6 +81,7 @@ struct Inner {
     model: LockModel,
     expiry: Expiry,
     gateways: Gateways,
+    replicas: Replicas,
     violations: RefCell<Vec<String>>,
     event_log: RefCell<String>,
     end: RefCell<Option<FinalState>>,
@@ -109,6 +112,7 @@ impl Context {
             model: LockModel::default(),
             expiry: Expiry::default(),
             gateways: Gateways::default(),
+            replicas: Replicas::default(),
             violations: RefCell::default(),
             event_log: RefCell::default(),
             end: RefCell::default(),
@@ -137,6 +141,10 @@ impl Context {
 
     pub(crate) fn gateways(&self) -> Gateways {
         self.0.gateways.clone()
+    }
+
+    pub(crate) fn replicas(&self) -> Replicas {
+        self.0.replicas.clone()
     }
 
     pub(crate) fn model(&self) -> &LockModel {
@@ -289,10 +297,19 @@ impl Context {
         status(&self.network("scheduler"), &self.0.servers, hedge_delay).await
     }
 
+    /// A member that cannot dial relays no calls, so then only the leader's view counts.
+    fn are_in_sync(&self, reports: &[ServerReport]) -> bool {
+        if !self.0.faults.has_one_way_server() {
+            return is_whole(reports);
+        }
+        let mut statuses = reports.iter().filter_map(|it| it.status.as_ref().ok());
+        statuses.any(|it| it.role == RoleName::Leader && it.in_sync)
+    }
+
     /// Waits until all servers are there and in sync.
     pub(crate) async fn wait_whole(&self) -> turmoil::Result {
         let whole = async {
-            while !is_whole(&self.reports().await) {
+            while !self.are_in_sync(&self.reports().await) {
                 pass(Duration::from_millis(25)).await;
             }
         };

@@ -122,7 +122,7 @@ fn distant_members_keep_their_leader_and_expire_a_dead_holders_lease() {
             let context = &cluster.context;
             let holder = context.clerk("holder").connect().await?;
             let _held = holder.acquire("owned").await?;
-            context.faults().lose_dials_of("holder");
+            context.faults().lose_dials_of(Some("holder"));
             for server in context.servers().ids() {
                 context.act(HostAction::ResetClients(server));
             }

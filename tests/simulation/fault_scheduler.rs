@@ -61,6 +61,9 @@ pub(crate) async fn schedule(context: Context, plan: FaultPlan, mut rng: Rng) ->
     context.wait_whole().await?;
     context.log(format_args!("all servers are there"));
     load(&context, plan.ballast).await?;
+    if let ServerFaults::Members(members) = &plan.servers {
+        members.raise_firewall(&context, &mut rng);
+    }
     let varying = spawn_local(vary_network(context.clone(), plan.clone(), rng.fork()));
     let owners = &plan.owners;
     let injecting = spawn_local(owner_faults::inject(
@@ -90,6 +93,7 @@ pub(crate) async fn schedule(context: Context, plan: FaultPlan, mut rng: Rng) ->
     }
     if let ServerFaults::Members(members) = &plan.servers {
         members.end_faults().await?;
+        members.drop_firewall(&context).await?;
     }
     pass(rng.millis(0..300)).await;
     for ends in [varying, injecting] {

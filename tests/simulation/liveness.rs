@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use lockservice::server::simulated::LOG_BYTES;
 use lockservice::service::RoleName;
 use lockservice::types::{ServerId, Term};
 use tokio::time::timeout;
@@ -14,8 +15,14 @@ use super::rng::Rng;
 /// How long after the last fault a new client may wait for its session and its first call.
 const RECOVERY: Duration = Duration::from_secs(15);
 
+/// How long a leader waits for its successor before it stands again.
+const FAILED_HANDOVER: Duration = Duration::from_secs(10);
+
 /// The most that a message between distant members takes on top of their distance.
 const JITTER: Duration = Duration::from_millis(10);
+
+/// A log of some dozen entries, so that a member that is away for a second needs a snapshot.
+pub(crate) const SMALL_LOG_BYTES: u64 = 8 << 10;
 
 /// The network and the disks of a cluster while nothing fails.
 #[derive(Debug, Clone, Copy)]
@@ -28,6 +35,12 @@ pub(crate) struct Conditions {
     pub(crate) sync: Duration,
     /// None for the default.
     pub(crate) election_timeout: Option<Duration>,
+    /// The size of the log at which a snapshot is due.
+    pub(crate) log_bytes: u64,
+    /// Whether one member cannot dial the others, as behind a firewall.
+    pub(crate) has_one_way_member: bool,
+    /// Whether the cluster becomes whole between any two faults.
+    pub(crate) repairs_each_fault: bool,
 }
 
 impl Conditions {
@@ -37,6 +50,9 @@ impl Conditions {
             is_uneven: false,
             sync: Duration::from_millis(sync_ms),
             election_timeout: None,
+            log_bytes: LOG_BYTES,
+            has_one_way_member: false,
+            repairs_each_fault: false,
         }
     }
 
@@ -46,6 +62,8 @@ impl Conditions {
         let sync = rng.pick(&[0, 0, 0, 0, 30, 300]);
         Self {
             is_uneven: rng.one_in(2),
+            log_bytes: rng.pick(&[LOG_BYTES, SMALL_LOG_BYTES, SMALL_LOG_BYTES / 2]),
+            has_one_way_member: rng.one_in(5),
             ..Self::new(round_trip, sync)
         }
     }
@@ -86,15 +104,25 @@ pub(crate) fn set_round_trip(context: &Context, [one, other]: [ServerId; 2], tim
 /// Checks that a call succeeds in time and that the cluster becomes whole. Returns its term.
 pub(crate) async fn recovers(context: &Context) -> turmoil::Result<Term> {
     context.log(format_args!("the last fault is over"));
-    let served = timeout(RECOVERY, async {
+    serves_within(context, RECOVERY).await?;
+    context.wait_whole().await?;
+    Ok(term(context).await)
+}
+
+/// Checks that a call succeeds in time, also after a handover has failed.
+pub(crate) async fn serves(context: &Context) -> turmoil::Result {
+    serves_within(context, FAILED_HANDOVER + RECOVERY).await
+}
+
+async fn serves_within(context: &Context, limit: Duration) -> turmoil::Result {
+    let served = timeout(limit, async {
         let clerk = clerk(context).await?;
         clerk.unlock("liveness").await?;
         turmoil::Result::Ok(clerk)
     });
-    let late = |_| format!("no call succeeded within {RECOVERY:?} of the last fault");
+    let late = |_| format!("no call succeeded within {limit:?} of the last fault");
     served.await.map_err(late)??.close().await;
-    context.wait_whole().await?;
-    Ok(term(context).await)
+    Ok(())
 }
 
 /// Checks that there has been no election since `expected`, and is none in an `idle` period.

@@ -24,6 +24,8 @@ mod owner_faults;
 mod owners;
 mod pauses;
 mod process;
+mod reached;
+mod replicas;
 mod rng;
 mod run;
 mod silent_waiters;
@@ -39,6 +41,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
+use lockservice::server::simulated::LOG_BYTES;
 use lockservice::server::{Access, Credential, Identity, Policy};
 use lockservice::service::{Right, Verb};
 use lockservice::{Server, ServerConfig};
@@ -46,15 +49,19 @@ use rustix::process::geteuid;
 
 use self::clients::Workload;
 use self::fault_scheduler::{FaultPlan, ServerFaults};
-use self::liveness::Conditions;
+use self::liveness::{Conditions, SMALL_LOG_BYTES};
 use self::members::{EVENTS, Event, Members};
 use self::owners::Owners;
+use self::reached::{Reached, State};
 use self::rng::Rng;
 use self::run::{RunSpec, run};
 
 /// The seeds that `cargo test` runs: of a pair, and of a cluster.
 const SEEDS: Range<u64> = 0..3;
 const CLUSTER_SEEDS: Range<u64> = 0..1;
+
+/// So many seeds of a cluster reach each rare state dozens of times.
+const SEEDS_THAT_REACH_ALL: usize = 100;
 
 /// The fewest calls that a run must answer.
 const FEWEST_ANSWERS: u64 = 2;
@@ -258,6 +265,7 @@ struct Counters {
     retained: AtomicU64,
     over_http: AtomicU64,
     simulated_ms: AtomicU64,
+    reached: Mutex<Reached>,
     failures: Mutex<Vec<String>>,
 }
 
@@ -282,6 +290,8 @@ impl Counters {
                 self.retained.fetch_add(owned.retained, Ordering::Relaxed);
                 self.over_http.fetch_add(owned.over_http, Ordering::Relaxed);
                 self.simulated_ms.fetch_add(simulated, Ordering::Relaxed);
+                let mut reached = self.reached.lock().expect("no panic holds it");
+                reached.add(&run.reached);
             }
             Err(failure) => self.fail(failure),
         }
@@ -302,7 +312,76 @@ fn no_seed_breaks_a_promise_of_a_pair() {
 
 #[test]
 fn no_seed_breaks_a_promise_of_a_cluster() {
-    simulate(seeds(CLUSTER_SEEDS), cluster);
+    let seeds = seeds(CLUSTER_SEEDS);
+    let reached = simulate(seeds.clone(), cluster);
+    if seeds.count() >= SEEDS_THAT_REACH_ALL {
+        assert_reached(&reached, State::EXPECTED);
+    }
+}
+
+#[test]
+fn interrupted_snapshots_break_no_promise_of_a_cluster() {
+    let expected = [State::InstalledSnapshot, State::InterruptedSnapshot];
+    simulate_reaching(0..2, &expected, |seed| {
+        aimed(&[Event::SnapshotInterrupted], SMALL_LOG_BYTES, 8, seed)
+    });
+}
+
+#[test]
+fn truncated_logs_break_no_promise_of_a_cluster() {
+    let expected = [State::TruncatedLog, State::ComparedReplicas];
+    simulate_reaching(0..1, &expected, |seed| {
+        aimed(&[Event::LeaderKeepsTail], LOG_BYTES, 3, seed)
+    });
+}
+
+#[test]
+fn concurrent_commands_break_no_promise_of_a_cluster() {
+    simulate_reaching(0..2, &[State::ChangedMembers], |seed| {
+        let mut conditions = Conditions::new(0, 0);
+        conditions.has_one_way_member = seed % 2 == 0;
+        repeating(&[Event::TwoCommands], conditions, 4, seed)
+    });
+}
+
+/// Returns a fast cluster that meets `failures` faults of one kind.
+fn aimed(event: &'static [Event], log_bytes: u64, failures: u64, seed: u64) -> RunSpec {
+    let mut conditions = Conditions::new(0, 0);
+    conditions.log_bytes = log_bytes;
+    repeating(event, conditions, failures, seed)
+}
+
+/// Returns a cluster of three that meets faults of one kind, one after the other.
+fn repeating(
+    event: &'static [Event],
+    mut conditions: Conditions,
+    failures: u64,
+    seed: u64,
+) -> RunSpec {
+    conditions.repairs_each_fault = true;
+    let members = Members::new(3, event, conditions, Rng::new(!seed).fork());
+    let mut spec = cluster_in(conditions, event, seed);
+    spec.software = members.software();
+    spec.plan.servers = ServerFaults::Members(members);
+    spec.plan.failures = failures;
+    spec.tick = Duration::from_millis(5);
+    spec.plan.owners = Owners::NONE;
+    spec
+}
+
+/// Runs the seeds, which must reach the `expected` states if they are the `usual` ones, or many.
+fn simulate_reaching(usual: Range<u64>, expected: &[State], spec: fn(u64) -> RunSpec) {
+    let seeds = seeds(usual.clone());
+    let reached = simulate(seeds.clone(), spec);
+    if seeds == usual || seeds.count() >= SEEDS_THAT_REACH_ALL {
+        assert_reached(&reached, expected);
+    }
+}
+
+fn assert_reached(reached: &Reached, expected: &[State]) {
+    for state in expected {
+        assert!(reached.count(*state) > 0, "no seed has reached {state:?}");
+    }
 }
 
 /// A simulation that did not check its history would pass every seed.
@@ -394,7 +473,8 @@ fn missing_leader(events: &'static [Event], seed: u64) -> RunSpec {
     spec
 }
 
-fn simulate(seeds: Range<u64>, spec: fn(u64) -> RunSpec) {
+/// Runs the seeds, and returns the rare states that they have reached.
+fn simulate(seeds: Range<u64>, spec: fn(u64) -> RunSpec) -> Reached {
     let next = AtomicU64::new(seeds.start);
     let counters = Counters::default();
     let start = Instant::now();
@@ -428,6 +508,8 @@ fn simulate(seeds: Range<u64>, spec: fn(u64) -> RunSpec) {
         counters.simulated_ms.into_inner() / 1_000,
         start.elapsed()
     );
+    let reached = counters.reached.into_inner().expect("no panic held it");
+    println!("{reached:?}");
     let failures = counters.failures.into_inner().expect("no panic held it");
     assert!(
         failures.is_empty(),
@@ -436,6 +518,7 @@ fn simulate(seeds: Range<u64>, spec: fn(u64) -> RunSpec) {
         failures.join("\n"),
         failures.len()
     );
+    reached
 }
 
 /// Runs a seed twice, and returns where the histories differ.

@@ -4,6 +4,9 @@
 //! after the other, so a majority always has what was acknowledged. Nothing else is promised to the
 //! faults: they overlap, and often leave no majority for a while.
 
+mod commands;
+mod snapshots;
+
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -24,6 +27,7 @@ use super::context::{Context, HostAction, TIMEOUT, pass};
 use super::fault_scheduler::mend;
 use super::liveness::{self, Conditions};
 use super::network::host;
+use super::reached::{self, State};
 use super::rng::Rng;
 use super::run::Software;
 
@@ -76,6 +80,12 @@ pub(crate) enum Event {
     LeaderHangs,
     /// The leader is cut off from the others, which must answer soon.
     LeaderCutOff,
+    /// The leader appends entries that reach nobody, and returns after its successor's election.
+    LeaderKeepsTail,
+    /// It needs a snapshot, and a fault hits that.
+    SnapshotInterrupted,
+    /// Two administrators transfer the leadership or remove members at once.
+    TwoCommands,
 }
 
 /// What happens to members, by how often.
@@ -96,6 +106,12 @@ pub(crate) const EVENTS: &[Event] = &[
     Event::Replaced,
     Event::AllLosePower,
     Event::LeaderForgets,
+    Event::LeaderKeepsTail,
+    Event::SnapshotInterrupted,
+    Event::SnapshotInterrupted,
+    Event::SnapshotInterrupted,
+    Event::TwoCommands,
+    Event::TwoCommands,
 ];
 
 impl Members {
@@ -140,10 +156,14 @@ impl Members {
             options.trust.access = Some(super::access());
             let disk = members.disk(me);
             let gateways = context.gateways();
+            let replicas = (!members.events.is_empty()).then(|| context.replicas());
             async move {
                 let bound = Server::bind_simulated(options, &disk).await;
                 let server = bound.map_err(|error| error.to_string())?;
                 gateways.publish(me, &server);
+                if let Some(replicas) = replicas {
+                    tokio::spawn(replicas.watch(me, server.observer()));
+                }
                 let stop = stop.map(|_| ());
                 server.run(stop).await.map_err(|error| error.to_string())
             }
@@ -153,6 +173,10 @@ impl Members {
 
     pub(crate) fn disk(&self, server: ServerId) -> SimulatedDisk {
         self.slots.borrow()[server.index()].disk.clone()
+    }
+
+    fn id(&self, server: ServerId) -> MemberId {
+        self.slots.borrow()[server.index()].id
     }
 
     /// Gives a member that does not run a copy of `backup` as its disk.
@@ -175,9 +199,37 @@ impl Members {
         }
     }
 
+    /// Keeps a member from dialing until the faults end, if the conditions say so.
+    pub(crate) fn raise_firewall(&self, context: &Context, rng: &mut Rng) {
+        if self.conditions.has_one_way_member {
+            let server = context.any_server(rng);
+            context.log(format_args!("{server} cannot dial from now on"));
+            context.faults().lose_dials_of(Some(host(server)));
+            context.act(HostAction::ResetPeer(server));
+        }
+    }
+
+    /// Checks that the cluster serves in spite of that member, and lets it dial again.
+    pub(crate) async fn drop_firewall(&self, context: &Context) -> turmoil::Result {
+        if self.conditions.has_one_way_member {
+            liveness::serves(context).await?;
+            context.faults().lose_dials_of(None);
+        }
+        Ok(())
+    }
+
     /// Begins a fault, and waits for its end or not.
     pub(crate) async fn fail(self: &Rc<Self>, context: &Context, rng: &mut Rng) -> turmoil::Result {
-        let event = rng.pick(self.events);
+        let event = match rng.pick(self.events) {
+            // If the leader's disk is lost, only the member that cannot dial may have the log.
+            Event::Replaced if self.conditions.has_one_way_member => Event::TwoCommands,
+            event => event,
+        };
+        // A restart by another fault would hide that the commands have stopped the cluster.
+        let is_alone = matches!(event, Event::TwoCommands);
+        if is_alone {
+            self.repair(context).await?;
+        }
         let server = context.any_server(rng);
         context.log(format_args!("{server}: {event:?}"));
         let episode = Episode {
@@ -189,7 +241,7 @@ impl Members {
         self.faults
             .borrow_mut()
             .push(spawn_local(episode.play(event)));
-        if rng.one_in(3) {
+        if rng.one_in(3) || is_alone || self.conditions.repairs_each_fault {
             self.repair(context).await?;
         }
         Ok(())
@@ -217,7 +269,7 @@ impl Members {
 impl Slot {
     fn new(conditions: Conditions, rng: &mut Rng) -> Self {
         let id = u32::try_from(rng.within(1..1 << 32)).expect("it has 32 bits");
-        let disk = SimulatedDisk::new(u64::from(id) << 32);
+        let disk = SimulatedDisk::new(u64::from(id) << 32).with_log_bytes(conditions.log_bytes);
         disk.delay(rng.millis(0..8));
         disk.set_sync_time(conditions.sync);
         let id = MemberId(id);
@@ -269,12 +321,7 @@ impl Episode {
                 disk.delay(self.rng.millis(0..8));
             }
             Event::CutOff => self.cut_off().await,
-            Event::Promoted => {
-                let id = self.members.slots.borrow()[server.index()].id;
-                let transfer = async |client: Client| client.transfer(without_deadline(), id).await;
-                // The transfer may fail, because another member may be about to lead.
-                let _ = timeout(ANSWER_TIMEOUT, ask_leader(&self.context, transfer)).await;
-            }
+            Event::Promoted => self.promote(server).await,
             Event::Replaced => self.replace().await?,
             Event::LeaderForgets => self.forget().await,
             Event::LeaderHangs => {
@@ -289,6 +336,9 @@ impl Episode {
                 let join = |leader| self.rejoin(leader, client);
                 self.miss_the_leader(cut, join).await?;
             }
+            Event::LeaderKeepsTail => self.keep_tail().await,
+            Event::SnapshotInterrupted => self.interrupt_snapshot().await?,
+            Event::TwoCommands => self.command_twice().await?,
             Event::AllLosePower => {
                 let all = self.context.servers().ids();
                 for server in all.clone() {
@@ -301,6 +351,26 @@ impl Episode {
             }
         }
         Ok(())
+    }
+
+    async fn promote(&self, server: ServerId) {
+        let id = self.members.id(server);
+        let transfer = async |client: Client| match client.transfer(without_deadline(), id).await {
+            Ok(Err(Refused::Failed(_) | Refused::Unreachable { .. })) => Ok(Ok(())),
+            transferred => transferred,
+        };
+        // The transfer may fail, because another member may be about to lead.
+        let _ = timeout(ANSWER_TIMEOUT, ask_leader(&self.context, transfer)).await;
+    }
+
+    /// Cuts the leader off from the other members, but not from its clients.
+    async fn keep_tail(&mut self) {
+        let Some(leader) = liveness::leader(&self.context).await else {
+            return;
+        };
+        self.isolate(leader, None);
+        pass(self.rng.millis(1_500..3_000)).await;
+        self.rejoin(leader, None);
     }
 
     async fn start_later(&mut self) {
@@ -470,6 +540,7 @@ impl Episode {
         let add = async |client: Client| client.add(without_deadline(), address.clone()).await;
         ask_leader(&self.context, add).await?;
         self.context.log(format_args!("{server} is a member again"));
+        reached::note(State::ChangedMembers);
         Ok(())
     }
 }

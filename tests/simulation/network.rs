@@ -181,9 +181,15 @@ impl Faults {
         self.inner().loses_dials = lost;
     }
 
-    /// Lets no new connection of a client through.
-    pub(crate) fn lose_dials_of(&self, client: &'static str) {
-        self.inner().loses_dials_of = Some(client);
+    /// Sets the host that gets no new connection through.
+    pub(crate) fn lose_dials_of(&self, host: Option<&'static str>) {
+        self.inner().loses_dials_of = host;
+    }
+
+    /// Whether that host has a server.
+    pub(crate) fn has_one_way_server(&self) -> bool {
+        let host = self.inner().loses_dials_of;
+        host.is_some_and(|host| HOSTS.contains(&host))
     }
 
     fn loses_dial(&self, from: &str, to: &str) -> bool {

@@ -20,6 +20,7 @@ use super::lock_model::Ownership;
 use super::network::{client_host, host, owner_host};
 use super::owners;
 use super::process::Process;
+use super::reached::{self, Reached, State};
 use super::rng::Rng;
 use super::simulated_host::{Connections, SimulatedHost};
 
@@ -54,6 +55,7 @@ pub(crate) struct Run {
     pub(crate) ownership: Ownership,
     pub(crate) answers: u64,
     pub(crate) simulated: Duration,
+    pub(crate) reached: Reached,
 }
 
 impl fmt::Display for Run {
@@ -79,7 +81,10 @@ pub(crate) fn run(seed: u64, spec: &RunSpec) -> Result<Run, String> {
     let panics = PANICS.get();
     fastrand::seed(seed);
     let context = Context::new(spec);
-    let result = perform(seed, spec, &context).and_then(|simulated| evaluate(&context, simulated));
+    reached::take();
+    let performed = perform(seed, spec, &context);
+    let result = context.replicas().check().and(performed);
+    let result = result.and_then(|simulated| evaluate(&context, simulated));
     let result = match PANICS.get() - panics {
         0 => result,
         many => Err(format!("{many} tasks panicked; {result:?}")),
@@ -123,6 +128,10 @@ fn evaluate(context: &Context, simulated: Duration) -> Result<Run, String> {
     if let Some(violation) = context.violations().first() {
         return Err(violation.clone());
     }
+    let reached = reached::take();
+    if reached.count(State::Divergence) > 0 {
+        return Err("a member has found that its leader differs".to_owned());
+    }
     let end = context.take_end().ok_or("the scheduler ended early")?;
     let history = context.recorder().history();
     invariants::check_all(&history, &end).map_err(|violation| violation.to_string())?;
@@ -132,6 +141,7 @@ fn evaluate(context: &Context, simulated: Duration) -> Result<Run, String> {
         answers: context.answers().iter().sum(),
         history,
         simulated,
+        reached,
     })
 }
 
@@ -225,7 +235,7 @@ impl Simulation {
             process.pass(self.tick);
             let Some(end) = process.end() else { continue };
             match end {
-                Err(error) if self.context.is_fragile(server) => {
+                Err(error) if self.context.is_fragile(server) && is_disk_error(&error) => {
                     self.context.log(format_args!("{server} ends: {error}"));
                 }
                 end => end.map_err(|error| format!("server {server} failed: {error}"))?,
@@ -343,6 +353,11 @@ impl ServerSlot {
         let machine = self.host.borrow();
         Arc::new(machine.clone().expect("it has booted"))
     }
+}
+
+/// Whether a server has ended by one of the errors that a simulated disk returns.
+fn is_disk_error(error: &str) -> bool {
+    error.contains(": simulated") || error.contains("free some space")
 }
 
 thread_local! {

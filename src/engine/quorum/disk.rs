@@ -76,14 +76,16 @@ pub(crate) trait Disk: fmt::Debug + Send + Sync {
     /// The directory, for messages.
     fn path(&self) -> &Path;
 
-    /// Whether its operations block the thread. A simulated disk takes no real time.
-    fn blocks(&self) -> bool {
-        true
+    /// This disk, if it is simulated. Its operations then take no real time.
+    #[cfg(feature = "testkit")]
+    fn simulated(&self) -> Option<&simulated::SimulatedDisk> {
+        None
     }
 }
 
 impl dyn Disk {
-    /// Does work on the disk without blocking the runtime.
+    /// Does work on the disk without blocking the runtime. The work goes on if the caller is
+    /// cancelled.
     ///
     /// # Errors
     ///
@@ -92,11 +94,11 @@ impl dyn Disk {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
-        if self.blocks() {
-            Ok(spawn_blocking(work).await?)
-        } else {
-            Ok(work())
+        #[cfg(feature = "testkit")]
+        if let Some(disk) = self.simulated() {
+            return disk.run(work).await;
         }
+        Ok(spawn_blocking(work).await?)
     }
 }
 

@@ -97,11 +97,12 @@ impl Storage {
     #[cfg(feature = "testkit")]
     pub(crate) fn simulated(disk: &SimulatedDisk) -> Result<Self, OpenError> {
         let (dir, identity) = disk::DataDir::on(Arc::new(disk.clone()))?;
+        let log_bytes = disk.log_bytes();
         let compaction = Compaction {
-            log_bytes: 64 << 10,
-            kept_entries: 16,
+            log_bytes,
+            kept_entries: (log_bytes >> 12).max(2),
         };
-        Self::read(dir, &identity, 16 << 10, compaction, |wal| {
+        Self::read(dir, &identity, log_bytes / 4, compaction, |wal| {
             let writer = SimulatedWriter::new(wal, disk.clone());
             Ok(Arc::new(writer))
         })

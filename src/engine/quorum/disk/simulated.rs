@@ -11,10 +11,14 @@ use std::time::Duration;
 
 pub(crate) use self::writer::SimulatedWriter;
 use super::{Disk, DiskError, DiskFile, DiskId, Identity};
+use crate::engine::task;
 
 /// The size of a block, which is written or lost as a whole. Real blocks are larger; with small
 /// blocks a write can be torn in more ways.
 pub const BLOCK: usize = 32;
+
+/// The size of the log at which a snapshot is due: 64 KiB, so that a short run gets there.
+pub const LOG_BYTES: u64 = 64 << 10;
 
 /// What happens to an operation that changes the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,10 +52,12 @@ impl Names {
 pub struct SimulatedDisk {
     files: Arc<Mutex<Files>>,
     stall: Arc<(Mutex<Stall>, Condvar)>,
-    /// The longest that a write to the log takes in a simulation, in milliseconds.
+    /// The longest that a write to the log or any other work takes, in milliseconds.
     delay: Arc<AtomicU64>,
     /// The additional time that each write to the log takes, in milliseconds.
     sync_time: Arc<AtomicU64>,
+    /// The size of the log at which a snapshot is due, if it is not [`LOG_BYTES`].
+    log_bytes: Option<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -127,7 +133,18 @@ impl SimulatedDisk {
         disk
     }
 
-    /// Lets each write to the log take up to `longest` from now on.
+    /// Makes a member on this disk write a snapshot after `bytes` of log.
+    #[must_use]
+    pub const fn with_log_bytes(mut self, bytes: u64) -> Self {
+        self.log_bytes = Some(bytes);
+        self
+    }
+
+    pub(in crate::engine::quorum) fn log_bytes(&self) -> u64 {
+        self.log_bytes.unwrap_or(LOG_BYTES)
+    }
+
+    /// Lets each write to the log, and any other work, take up to `longest` from now on.
     pub fn delay(&self, longest: Duration) {
         let millis = u64::try_from(longest.as_millis()).unwrap_or(u64::MAX);
         self.delay.store(millis, Ordering::Relaxed);
@@ -157,13 +174,35 @@ impl SimulatedDisk {
         }
     }
 
-    /// Draws how long a write takes, before and after its data are durable.
+    /// Draws how long some work takes, before and after it has its effect.
     fn delays(&self) -> (Duration, Duration) {
         let longest = self.delay.load(Ordering::Relaxed);
         let before = fastrand::u64(0..=longest);
         let after = fastrand::u64(0..=longest - before);
-        let before = before + self.sync_time.load(Ordering::Relaxed);
         (Duration::from_millis(before), Duration::from_millis(after))
+    }
+
+    fn sync_time(&self) -> Duration {
+        Duration::from_millis(self.sync_time.load(Ordering::Relaxed))
+    }
+
+    /// Does work in a task of its own, which outlives a cancelled caller as a thread would.
+    pub(super) async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
+        if self.delay.load(Ordering::Relaxed) == 0 {
+            return Ok(work());
+        }
+        let (before, after) = self.delays();
+        let disk = self.clone();
+        let working = task::spawn(async move {
+            disk.take(before).await;
+            let result = work();
+            disk.take(after).await;
+            result
+        });
+        Ok(working.await?)
     }
 
     fn files(&self) -> MutexGuard<'_, Files> {
@@ -178,6 +217,7 @@ impl SimulatedDisk {
             stall: Arc::default(),
             delay: Arc::default(),
             sync_time: Arc::default(),
+            log_bytes: self.log_bytes,
         }
     }
 
@@ -341,8 +381,8 @@ impl Disk for SimulatedDisk {
         Path::new("")
     }
 
-    fn blocks(&self) -> bool {
-        false
+    fn simulated(&self) -> Option<&SimulatedDisk> {
+        Some(self)
     }
 }
 

@@ -167,6 +167,7 @@ impl Temporary {
 impl Drop for Temporary {
     fn drop(&mut self) {
         if let Some(name) = &*self.name() {
+            tracing::debug!("discarded the unpublished snapshot {name}");
             // If the removal fails, the server removes the file when it next starts.
             let _ = self.disk.remove(name);
         }

@@ -185,9 +185,9 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn truncate_after(&mut self, last: Option<RaftLogId>) -> io::Result<()> {
         let last = last.map(|last| last.index);
-        self.kept()
-            .entries
-            .truncate(last.map_or(0, |last| last + 1));
+        let first = last.map_or(0, |last| last + 1);
+        tracing::debug!("truncated the log from entry {first} on");
+        self.kept().entries.truncate(first);
         self.write(Change::TruncateAfter(last)).await
     }
 

@@ -124,9 +124,14 @@ impl RaftStateMachine<Types> for StateMachine {
         self.tell(FromLog::Discard { done }).await?;
         discarded.await.map_err(io::Error::other)?;
         let machine = read(file.clone()).await?;
-        let snapshots = self.snapshots.clone();
-        let publish = move || snapshots.publish(&file);
-        self.snapshots.disk().run(publish).await??;
+        // A starting member installs the snapshot that is published already.
+        if self.snapshots.current().map(|it| it.at()) != Some(position) {
+            let snapshots = self.snapshots.clone();
+            let publish = move || snapshots.publish(&file);
+            self.snapshots.disk().run(publish).await??;
+            let index = position.index;
+            tracing::info!("installed the leader's snapshot up to entry {index}");
+        }
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         let term = Term(meta.last_log_id.map_or(0, |last| last.leader_id.term));

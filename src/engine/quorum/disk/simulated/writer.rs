@@ -114,7 +114,7 @@ async fn write(shared: Arc<Shared>) {
             (mem::take(&mut state.changes), mem::take(&mut state.done))
         };
         let (before, after) = shared.disk.delays();
-        shared.disk.take(before).await;
+        shared.disk.take(before + shared.disk.sync_time()).await;
         let written = shared.state().wal.write(&changes);
         shared.disk.take(after).await;
         shared.state().latency.record(begun.elapsed());
