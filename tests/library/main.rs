@@ -18,6 +18,7 @@ mod names;
 mod overload;
 mod owned;
 mod partitions;
+mod read_index;
 mod recording;
 mod round_trips;
 mod short_calls;

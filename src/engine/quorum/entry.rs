@@ -153,6 +153,19 @@ mod tests {
     use crate::types::{ClientId, Seq, SessionId, Token};
 
     #[test]
+    fn a_quorum_is_more_than_half_of_each_set_of_voters() {
+        let set = |ids: &[u32]| ids.iter().copied().map(MemberId).collect();
+        let joint = Membership {
+            voters: vec![set(&[1, 2, 3]), set(&[2, 3, 4, 5])],
+            members: BTreeMap::new(),
+        };
+        assert!(joint.is_majority(&set(&[2, 3, 4])));
+        assert!(!joint.is_majority(&set(&[3, 4, 5])), "one of the old three");
+        assert!(!joint.is_majority(&set(&[1, 2, 3])), "half of the new four");
+        assert!(!joint.is_majority(&set(&[2, 3, 6])), "6 has no vote");
+    }
+
+    #[test]
     fn the_note_of_a_break_follows_the_entry_where_older_releases_ignore_it() {
         let entry = |note: Option<BreakNote>| {
             let id = CallId {
