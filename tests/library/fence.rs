@@ -25,15 +25,19 @@ fn directory() -> TempDir {
 
 /// Starts this program again, in `directory`.
 fn child(directory: &Path, part: &str) -> Child {
+    command(directory, part).spawn().expect("a process")
+}
+
+fn command(directory: &Path, part: &str) -> Command {
     let program = std::env::current_exe().expect("the path of this program");
-    Command::new(program)
+    let mut command = Command::new(program);
+    command
         .args(["fence::the_part_of_a_child", "--ignored", "--nocapture"])
         .env(PART, part)
         .current_dir(directory)
         .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .expect("a process")
+        .stdout(Stdio::piped());
+    command
 }
 
 /// No test by itself: the child processes of the tests below run it.
@@ -46,6 +50,7 @@ fn the_part_of_a_child() {
     };
     match part.parse() {
         Ok(writer) => write_with_every_token_of(writer),
+        Err(_) if part == "twice" => write_twice_with_one_token(),
         Err(_) => stay_inside_a_write(),
     }
 }
@@ -68,6 +73,14 @@ fn write_with_every_token_of(writer: u64) {
         }
     }
     fs::write(format!("admitted.{writer}"), admitted.to_string()).expect("a file");
+}
+
+fn write_twice_with_one_token() {
+    let gate = FileGate::new("gate");
+    for _ in 0..2 {
+        let written = gate.write(Token::new(7), || fs::write("resource", "new"));
+        written.expect("it is admitted");
+    }
 }
 
 fn stay_inside_a_write() {
@@ -118,4 +131,27 @@ fn a_process_killed_inside_its_write_keeps_nobody_out_but_older_ones() {
     let older = gate.write(Token::new(6), || Ok(()));
     assert!(matches!(older, Err(GateError::Stale(_))), "{older:?}");
     assert!(gate.write(Token::new(8), || Ok(())).is_ok());
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_token_is_synced_and_renamed_and_its_directory_synced_before_the_write() {
+    use crate::file_calls;
+
+    let directory = directory();
+    let mut writer = command(directory.path(), "twice");
+    writer.env("LD_PRELOAD", file_calls::compile(directory.path()));
+    let ended = writer.output().expect("it ends");
+    assert!(ended.status.success(), "{ended:?}");
+    let expected = [
+        "write gate.new",
+        "sync gate.new",
+        "rename-to gate",
+        "sync .",
+        "write resource",
+        // The writer that stored a token may have been killed before it synced the directory.
+        "sync .",
+        "write resource",
+    ];
+    assert_eq!(file_calls::read(directory.path()), expected);
 }

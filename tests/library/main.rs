@@ -8,6 +8,8 @@ mod blocking;
 mod demand;
 mod drain;
 mod fence;
+#[cfg(target_os = "linux")]
+mod file_calls;
 mod job_outages;
 mod job_recipes;
 mod leader_example;

@@ -12,3 +12,5 @@ mod matrix;
 mod members;
 mod scenarios;
 mod stopping;
+#[cfg(target_os = "linux")]
+mod syncs;
