@@ -15,6 +15,7 @@ mod first_steps;
 mod handshakes;
 mod http;
 mod issuing;
+mod keys;
 mod migration;
 mod pair;
 mod peers;
