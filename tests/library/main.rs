@@ -1,6 +1,8 @@
 //! Tests of the library through its API, with the servers in this process. They are one binary, as
 //! cargo runs one binary after the other, and these tests wait most of the time.
 
+#[cfg(unix)]
+mod access;
 mod alone;
 mod at_most;
 mod balancer;
