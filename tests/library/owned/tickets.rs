@@ -161,3 +161,20 @@ async fn a_guard_that_is_cut_off_is_lost_and_leaves_the_lock_to_the_one_that_too
         assert_eq!(new.release().await, Ok(()));
     }
 }
+
+/// The servers restart the lease when the request arrives, however late their reply does.
+#[tokio::test(start_paused = true)]
+async fn the_lease_of_a_resumed_ticket_counts_from_the_request() {
+    const ROUND_TRIP: Duration = Duration::from_millis(400);
+    for engine in Engine::BOTH {
+        let replicas = engine.simulate().await;
+        let (clerk, uplink) = replicas.clerk_with_uplink(LONG).await;
+        let ticket = ticket(&clerk, SHORT).await;
+        uplink.delay(ROUND_TRIP);
+        let asked = Instant::now();
+        let guard = resume(&clerk, &ticket).await;
+        assert!(asked.elapsed() >= ROUND_TRIP);
+        let safe_for = guard.safe_until() - asked.into_std();
+        assert!(safe_for <= SHORT, "{safe_for:?}");
+    }
+}
