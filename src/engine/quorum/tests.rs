@@ -4,5 +4,6 @@ mod catch_up;
 mod deposed;
 pub(super) mod fixtures;
 mod handover;
+mod identity;
 mod install;
 mod moves;

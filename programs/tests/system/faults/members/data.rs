@@ -129,31 +129,6 @@ async fn data_that_cannot_be_used_is_refused_by_name_and_nothing_is_lost() {
 
 #[tokio::test]
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
-async fn a_server_with_an_older_copy_of_its_data_is_noticed_and_harms_no_other() {
-    let mut cluster = Cluster::begun().await;
-    let clerk = cluster.clerk().await;
-    let leader = cluster.leader();
-    let follower = (leader + 1) % 3;
-    let own = cluster.data_dir(follower);
-    let backup = cluster.data_dir(4);
-    cluster.kill(follower);
-    copy(&own, &backup);
-    cluster.start(follower).await;
-    cluster.wait_until_whole();
-    for name in ["a", "b", "c"] {
-        assert_eq!(clerk.lock(name).await, Ok(true));
-    }
-    cluster.wait_until_caught_up();
-    cluster.kill(follower);
-    copy(&backup, &own);
-    cluster.start(follower).await;
-    cluster.logs(leader, "has lost what it had on disk").await;
-    assert_eq!(clerk.unlock("a").await, Ok(true));
-    assert_eq!(cluster.leader(), leader);
-}
-
-#[tokio::test]
-#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn members_restart_on_volumes_that_the_kubelet_has_mounted_again() {
     let mut cluster = Cluster::begun().await;
     cluster.lockc(&["lock", "a"]).assert().code(0);
