@@ -322,7 +322,7 @@ fn no_seed_breaks_a_promise_of_a_cluster() {
 #[test]
 fn interrupted_snapshots_break_no_promise_of_a_cluster() {
     let expected = [State::InstalledSnapshot, State::InterruptedSnapshot];
-    simulate_reaching(0..2, &expected, |seed| {
+    simulate_reaching(0..3, &expected, |seed| {
         aimed(&[Event::SnapshotInterrupted], SMALL_LOG_BYTES, 8, seed)
     });
 }
@@ -364,8 +364,11 @@ fn repeating(
     spec.software = members.software();
     spec.plan.servers = ServerFaults::Members(members);
     spec.plan.failures = failures;
-    spec.tick = Duration::from_millis(5);
+    // Few calls and long steps leave the processor's time to the faults.
     spec.plan.owners = Owners::NONE;
+    spec.workload.calls = 1;
+    spec.workload.pause = 300;
+    spec.tick = Duration::from_millis(5);
     spec
 }
 

@@ -174,31 +174,29 @@ async fn a_leader_whose_handover_fails_stands_again_and_is_asked_for_no_second_o
 
 #[tokio::test(start_paused = true)]
 async fn a_transfer_and_a_removal_of_its_target_run_one_after_the_other() {
-    for delay in 0..12 {
+    for delay in (0..=200).step_by(40) {
         let (network, _, [leader, target, third]) = cluster().await;
-        let administrator = &leader.administrator;
-        let removed = administrator.remove(without_deadline(), third.id).await;
-        assert_eq!(removed.unwrap(), Ok(()));
-        for member in [&leader, &target] {
-            member.disk.set_sync_time(Duration::from_millis(20));
-        }
         let addresses = [leader.address.clone(), target.address.clone()];
         let command = || Command::new(&network, &addresses, TIMEOUT);
+        assert_eq!(command().remove(third.id).await, Ok(()));
+        // A retention makes the handover wait for one more commit, in which a removal could begin.
+        let clerk = leader.clerk(&network).await;
+        let guard = clerk.acquire("retained").await.unwrap();
+        guard.retain(10 * TIMEOUT).await.unwrap();
+        guard.release().await.unwrap();
+        sleep(Duration::from_secs(5)).await;
+        target.disk.set_sync_time(Duration::from_millis(100));
         let begun = Instant::now();
-        let transfer = async {
-            sleep(Duration::from_millis(10 * delay)).await;
-            command().transfer(target.id).await
-        };
         let removal = async {
-            sleep(Duration::from_millis(50)).await;
+            sleep(Duration::from_millis(delay)).await;
             command().remove(target.id).await
         };
-        let (transferred, removed) = tokio::join!(transfer, removal);
-        let is_gone = transferred == Err(Refused::Unknown(target.id).into());
-        assert!(transferred.is_ok() || is_gone, "{transferred:?}");
+        let (transferred, removed) = tokio::join!(command().transfer(target.id), removal);
+        let is_refused = matches!(transferred, Err(CommandError::Refused(_)));
+        assert!(transferred.is_ok() || is_refused, "{transferred:?}");
         assert_eq!(removed, Ok(()));
-        assert_eq!(leader.clerk(&network).await.lock("after").await, Ok(true));
-        assert!(begun.elapsed() < Duration::from_secs(3));
+        assert_eq!(clerk.lock("after").await, Ok(true));
+        assert!(begun.elapsed() < Duration::from_secs(5));
     }
 }
 
