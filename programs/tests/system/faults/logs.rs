@@ -16,6 +16,8 @@ use rustix::fs::{CWD, Mode, OFlags, mkfifoat, open};
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use serde_json::Value;
 
+use crate::support::preload::compile;
+
 /// The names of the logs, which are also those of their files.
 const LOGS: [&str; 2] = ["audit", "history"];
 
@@ -50,20 +52,6 @@ async fn connect(bed: &Testbed) -> Clerk {
         .timeout(TIMEOUT)
         .lease(TIMEOUT);
     builder.connect().await.expect("a server answers")
-}
-
-/// Compiles a library for `LD_PRELOAD`, and returns its path.
-fn compile(bed: &Testbed, source: &str) -> String {
-    fs::write(bed.path().join("preload.c"), source).expect("it is written");
-    let mut cc = Command::new("cc");
-    cc.args(["-shared", "-fPIC", "-o", "preload.so", "preload.c"]);
-    assert!(
-        cc.current_dir(bed.path())
-            .status()
-            .expect("cc runs")
-            .success()
-    );
-    bed.path().join("preload.so").display().to_string()
 }
 
 /// Causes one line in the history log, and two in the audit log.

@@ -7,11 +7,15 @@ mod cluster;
 mod commands;
 mod data;
 mod dev;
+#[cfg(target_os = "linux")]
+mod handover;
 mod history;
 mod outcomes;
 #[cfg(target_os = "linux")]
 mod replicas;
 mod small_disk;
+#[cfg(target_os = "linux")]
+mod snapshots;
 
 use tokio::time::timeout;
 
