@@ -65,14 +65,16 @@ impl Consensus {
     }
 
     /// Enables openraft's own elections while a handover is pending, because openraft ignores our
-    /// trigger in a leader.
+    /// trigger in a leader. They ask for no pre-votes. A member with a stalled disk does not hear
+    /// of its successor, and would depose it by one election after another.
     pub(super) fn limit_handover(&self) {
         let is_pending = self
             .elected_term()
             .is_some_and(|term| self.has_handed_over(term));
+        let may_stand = is_pending && !self.is_stalled();
         let settings = self.raft.runtime_config();
-        if settings.is_elect_enabled() != is_pending {
-            settings.elect(is_pending);
+        if settings.is_elect_enabled() != may_stand {
+            settings.elect(may_stand);
         }
     }
 

@@ -213,3 +213,16 @@ async fn a_leader_that_is_removed_while_its_disk_stalls_learns_of_it() {
     let obstacle = stalled.status(&network).await.obstacle;
     assert_eq!(obstacle, Some(Obstacle::Removed));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_returns_from_a_long_stall_does_not_depose_its_successor() {
+    let (network, _, [stalled, other, _]) = cluster().await;
+    stalled.disk.set_sync_time(10 * TIMEOUT);
+    assert_eq!(other.clerk(&network).await.lock("stalls").await, Ok(true));
+    sleep(Duration::from_secs(40)).await;
+    let term = async |member: &Member| member.status(&network).await.member.unwrap().term;
+    let before = term(&other).await;
+    stalled.disk.set_sync_time(Duration::ZERO);
+    sleep(Duration::from_secs(15)).await;
+    assert_eq!([term(&stalled).await, term(&other).await], [before; 2]);
+}
