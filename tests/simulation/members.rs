@@ -551,7 +551,8 @@ async fn ask_leader<T, E>(
     ask: impl AsyncFn(Client) -> Result<Result<T, Refused>, E>,
 ) -> turmoil::Result<T> {
     let network = context.network("scheduler");
-    let deadline = Instant::now() + TIMEOUT;
+    // A fault at a snapshot may keep a majority away for most of a minute.
+    let deadline = Instant::now() + 2 * TIMEOUT;
     let mut told = None;
     while Instant::now() < deadline {
         for address in context.servers().addresses() {
