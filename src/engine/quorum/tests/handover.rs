@@ -9,7 +9,6 @@ use tokio::time::{Instant, sleep};
 
 use crate::administration::{Command, CommandError, Refused};
 use crate::engine::quorum::tests::fixtures::{Member, TIMEOUT, cluster};
-use crate::rpc::without_deadline;
 use crate::service::{Obstacle, RoleName};
 use crate::testkit::wait_within;
 use crate::transport::{Addr, BoxFuture, Listener, Network, Stream};
