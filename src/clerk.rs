@@ -24,7 +24,7 @@
 // `Clerk` has methods in the first four modules. Rustdoc lists the methods in the order of the
 // modules.
 mod builder;
-mod environment;
+pub(crate) mod environment;
 mod hold;
 mod inspect;
 

@@ -162,6 +162,9 @@ pub mod checker;
 pub mod config;
 #[cfg(feature = "server")]
 #[doc(hidden)]
+pub mod descriptors;
+#[cfg(feature = "server")]
+#[doc(hidden)]
 pub mod engine;
 #[cfg(feature = "server")]
 #[doc(hidden)]

@@ -10,10 +10,12 @@
 //!
 //! A pair or a cluster [in memory](PairOptions::memory) follows Tokio's clock, so a test may pause
 //! that, and repeat a run from its [seed](PairOptions::seed). All other servers run in real time,
-//! and the kit panics if the clock is paused.
+//! and the kit panics if the clock is paused. For those, it raises the process's soft limit of file
+//! descriptors to the hard limit.
 
 #[cfg(feature = "quorum")]
 mod cluster;
+mod descriptors;
 mod faults;
 mod final_state;
 mod host;

@@ -18,7 +18,7 @@ use crate::transport::{Tls, TlsError};
 use crate::types::{SessionId, SessionName};
 
 /// The variables that name a certificate, its key, a CA and an access token.
-const TLS_FILES: [&str; 4] = [
+pub(crate) const TLS_FILES: [&str; 4] = [
     "LOCK_TLS_CERT",
     "LOCK_TLS_KEY",
     "LOCK_TLS_CA",

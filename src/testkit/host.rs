@@ -2,8 +2,10 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
+use crate::clerk::environment::TLS_FILES;
 use crate::server::ServerConfig;
 use crate::testkit::Process;
 use crate::testkit::in_memory::InMemory;
@@ -28,9 +30,14 @@ impl Hosting {
         let name = format!("server {}", config.me);
         match self {
             Self::Processes { program, args } => {
+                let mut lockd = Command::new(program);
+                lockd.args(arguments(&config)).args(args);
+                // `lockd` would take a client's certificate in the user's shell for its own.
+                for variable in TLS_FILES {
+                    lockd.env_remove(variable);
+                }
                 let log = log_file(directory, config.me);
-                let args = arguments(&config).chain(args.iter().cloned());
-                Process::start(name, program, args, log).map(Host::Process)
+                Process::spawn(name, &mut lockd, log).map(Host::Process)
             }
             Self::Threads => Task::start(name, |stop| {
                 let stop = async { stop.await.expect("the sender waits for the server to end") };

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
+use super::descriptors::Descriptors;
 use super::wait::Wait;
 
 /// How many lines of a log a failed test shows.
@@ -27,6 +28,7 @@ pub struct Process {
     /// The log file is kept open, because its directory may be deleted before a failed test prints
     /// the log.
     log: File,
+    _descriptors: Descriptors,
 }
 
 impl Process {
@@ -58,18 +60,23 @@ impl Process {
         args: impl IntoIterator<Item = A>,
         log: PathBuf,
     ) -> io::Result<Self> {
+        Self::spawn(name.into(), Command::new(program).args(args), log)
+    }
+
+    pub(super) fn spawn(name: String, command: &mut Command, log: PathBuf) -> io::Result<Self> {
+        let descriptors = Descriptors::raise();
         let mut options = OpenOptions::new();
         let log = options.create(true).read(true).append(true).open(log)?;
-        let child = Command::new(program)
-            .args(args)
+        let child = command
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log.try_clone()?)
             .spawn()?;
         Ok(Self {
-            name: name.into(),
+            name,
             child,
             log,
+            _descriptors: descriptors,
         })
     }
 

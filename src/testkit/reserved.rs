@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::net::TcpSocket;
 
+use super::descriptors::Descriptors;
 use crate::platform;
 use crate::transport::Addr;
 
@@ -34,6 +35,7 @@ const MEMORY_PREFIX: &str = "testkit-";
 pub struct Reserved {
     addr: Addr,
     _socket: Option<TcpSocket>,
+    _descriptors: Option<Descriptors>,
 }
 
 impl Reserved {
@@ -44,12 +46,14 @@ impl Reserved {
     ///
     /// If the kernel has no socket or port left.
     pub fn tcp() -> io::Result<Self> {
+        let descriptors = Descriptors::raise();
         let socket = TcpSocket::new_v4()?;
         socket.set_reuseaddr(true)?;
         socket.bind((Ipv4Addr::LOCALHOST, 0).into())?;
         Ok(Self {
             addr: socket.local_addr()?.into(),
             _socket: platform::CAN_RESERVE_PORTS.then_some(socket),
+            _descriptors: Some(descriptors),
         })
     }
 
@@ -58,6 +62,7 @@ impl Reserved {
         Self {
             addr: Addr::Unix(path.into()),
             _socket: None,
+            _descriptors: Some(Descriptors::raise()),
         }
     }
 
@@ -69,6 +74,7 @@ impl Reserved {
             // All are equally long, so the sizes of messages do not depend on other tests.
             addr: Addr::Memory(format!("{MEMORY_PREFIX}{number:08}")),
             _socket: None,
+            _descriptors: None,
         }
     }
 

@@ -4,8 +4,8 @@
 //! would not take over. So it keeps some for itself.
 
 use super::args::ServerOptions;
-use crate::platform;
 use lockservice::config::Limits;
+use lockservice::descriptors::raise_limit;
 
 /// The descriptors that a server keeps for itself: some ten for standard streams, signals, the
 /// listener and the runtime; up to eight for each of the four connections that it dials to its
@@ -43,7 +43,7 @@ pub(super) struct TooFew {
 ///
 /// [`TooFew`].
 pub(super) fn share(servers: &mut [ServerOptions]) -> Result<(), TooFew> {
-    let Some(limit) = platform::raise_descriptor_limit() else {
+    let Some(limit) = raise_limit() else {
         return Ok(());
     };
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);

@@ -11,10 +11,10 @@ use futures::FutureExt as _;
 use futures::future::{join_all, ready};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use libtest_mimic::{Arguments, Completion, Trial};
+use lockservice::descriptors::raise_limit;
 use lockservice_test_support::deployment::Engine;
 use lockservice_test_support::skip::skipped;
 use lockservice_test_support::wait::Verdict;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::runtime::Builder;
 use tokio::sync::{Semaphore, oneshot};
 
@@ -74,7 +74,8 @@ pub(crate) fn run() -> ExitCode {
         trials.push(Trial::test("the_readme_lists_the_table", || checked));
     }
     let harness = thread::spawn(move || libtest_mimic::run(&arguments, trials).exit_code());
-    allow_all_descriptors();
+    // The pipes and proxies of all cells exceed the usual soft limit of 1,024.
+    raise_limit();
     let runtime = Builder::new_current_thread().enable_all().build();
     let runtime = runtime.expect("a runtime");
     for round in 1..=ROUNDS {
@@ -130,14 +131,6 @@ fn missing_program(way: &Way) -> Option<String> {
     let is_installed = |program| split_paths(&path).any(|it| it.join(program).exists());
     let missing = way.needs.iter().find(|program| !is_installed(**program))?;
     Some(format!("{missing} is not installed"))
-}
-
-/// The pipes and proxies of all cells exceed the usual soft limit of 1,024.
-fn allow_all_descriptors() {
-    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-    let current = maximum;
-    // If the limit cannot be raised, cells fail with an error that names the limit.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current, maximum });
 }
 
 /// Plays cells on new servers, and returns those that have to be played again.
