@@ -79,7 +79,10 @@ fn with_too_few_descriptors_each_program_says_so_in_one_line() {
         };
         for limit in [4, 6, 8, 10, 15] {
             let script = format!("ulimit -n {limit}; exec \"$0\" {words}");
-            let output = Command::new("sh").args(["-c", &script, program]).output();
+            let output = Command::new("sh")
+                .args(["-c", &script, program])
+                .env_clear()
+                .output();
             let output = output.expect("there is a shell");
             let told = String::from_utf8_lossy(&output.stderr).into_owned();
             assert_eq!(output.status.code(), Some(70), "{limit}: {told}");

@@ -59,6 +59,14 @@ fn shell(urls: &str, name: &str) -> Command {
     command.envs([("LOCK_URLS", urls), ("LOCK_LEASE_SECONDS", "15")]);
     command.envs([("NAME", name), ("WORK", WORK), ("PROGRAM", PROGRAM)]);
     command.env("no_proxy", "*");
+    for variable in [
+        "LOCK_TLS_CA",
+        "LOCK_TLS_CERT",
+        "LOCK_TLS_KEY",
+        "LOCK_ACCESS_TOKEN",
+    ] {
+        command.env_remove(variable);
+    }
     command
 }
 

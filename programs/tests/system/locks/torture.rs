@@ -45,8 +45,9 @@ impl Torture {
             "--history",
             &history,
         ];
-        let program = Path::new(LOCKC);
-        let args = fixed.iter().chain(args);
+        // The user's `LOCK_*` variables must not apply.
+        let program = Path::new("env");
+        let args = ["-i", LOCKC].iter().chain(&fixed).chain(args);
         let process = Process::start("lockc", program, args, directory.path().join("output"))
             .expect("lockc runs");
         let torture = Self { process, directory };

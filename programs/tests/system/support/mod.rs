@@ -22,9 +22,14 @@ use lockservice::testkit::Process;
 
 /// Returns why `unshare` cannot create namespaces with these options, or `None` if it can.
 pub(crate) fn missing_namespaces(options: &[&str]) -> Option<&'static str> {
-    let unshared = Command::new("unshare").args(options).arg("true").output();
-    let can_unshare = unshared.is_ok_and(|output| output.status.success());
+    let can_unshare = succeeds(&[&["unshare"], options, &["true"]].concat());
     (!can_unshare).then_some("it needs root, and `unshare`")
+}
+
+/// Probes for a program or a right. Root in a container lacks most rights too.
+pub(crate) fn succeeds(command: &[&str]) -> bool {
+    let output = Command::new(command[0]).args(&command[1..]).output();
+    output.is_ok_and(|output| output.status.success())
 }
 
 /// Returns what the system says about the memory of a process, in KiB: `VmRSS` is what it uses now,

@@ -5,9 +5,11 @@ use std::path::Path;
 use std::process::Command;
 
 use lockservice::testkit::Reserved;
+use lockservice_test_support::skip::skip;
 
 use super::certificates::Identity;
 use super::pair::{HOSTS, Pair};
+use crate::support::succeeds;
 
 const POLICY: &str = r#"
 [[identity]]
@@ -28,6 +30,8 @@ roles = ["all"]
 /// Opens a session with curl. Returns the status, which is 000 without an answer.
 fn open(pair: &Pair, url: &str, identity: Option<&Identity>, options: &[&str]) -> String {
     let mut curl = Command::new("curl");
+    // The user's `.curlrc` and proxy must not apply.
+    curl.args(["--disable", "--noproxy", "*"]);
     curl.args(["-s", "-X", "POST", "-o", "/dev/null", "-w", "%{http_code}"]);
     curl.arg("--cacert").arg(&pair.ca.pem).args(options);
     if let Some(Identity { cert, key, .. }) = identity {
@@ -39,6 +43,9 @@ fn open(pair: &Pair, url: &str, identity: Option<&Identity>, options: &[&str]) -
 
 #[tokio::test]
 async fn http_clients_prove_who_they_are_like_all_others() {
+    if !succeeds(&["curl", "--version"]) {
+        return skip("it needs curl");
+    }
     let mut pair = Pair::new();
     let port = Reserved::tcp().expect("a free port");
     let address = port.addr().to_string();

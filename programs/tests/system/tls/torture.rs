@@ -26,11 +26,13 @@ impl Torture {
         options.push(format!("--servers={}", servers.join(",")));
         let history = format!("--history={}", file("history").display());
         let load = ["--clerks=2", "--in-flight=2", "--locks=8", "--owners=2"];
-        let args = [&["torture", "--json", "--duration=1h", &history], &load[..]].concat();
+        // `env -i` keeps the user's `LOCK_*` variables out.
+        let lockc = ["-i", LOCKC, "torture", "--json", "--duration=1h", &history];
+        let args = [&lockc[..], &load].concat();
         let args = args.into_iter().map(str::to_owned);
         let args = args.chain(options.iter().cloned());
-        let lockc = Path::new(LOCKC);
-        let process = Process::start("lockc", lockc, args, file("output")).expect("lockc runs");
+        let process =
+            Process::start("lockc", Path::new("env"), args, file("output")).expect("lockc runs");
         let torture = Self { process, options };
         torture.is_served().await;
         torture

@@ -4,13 +4,14 @@ use std::os::unix::process::ExitStatusExt as _;
 
 use futures::future::join_all;
 use lockservice::testkit::wait_until;
-use lockservice_test_support::skip::skip;
-use rustix::process::{Pid, Signal, geteuid, kill_process};
+use lockservice_test_support::skip::skip_without_root;
+use rustix::process::{Pid, Signal, kill_process};
 
 use super::fixture::{Witness, has_exited};
 use crate::support::fixture::Fixture;
 use crate::support::lockc::LOCKC;
 use crate::support::program::{Program, TIMEOUT, next_line};
+use crate::support::succeeds;
 
 /// Work that prints its process id, and ignores SIGTERM.
 const WORK: &str = "sh -c 'trap \"\" TERM; echo $$; exec sleep 1000 >&- 2>&-'";
@@ -217,11 +218,11 @@ async fn a_command_that_exits_within_the_grace_after_a_signal_was_cut_short() {
 
 #[tokio::test]
 async fn work_that_lockc_may_not_signal_is_named_and_keeps_the_lock() {
-    if !geteuid().is_root() {
-        return skip("it needs root, to start a process of another user");
+    let starter = ["setpriv", "--bounding-set=-kill", "--inh-caps=-kill"];
+    if !succeeds(&[&starter[..], &["setpriv", "--reuid=65534", "true"]].concat()) {
+        return skip_without_root("it needs root, to start a process of another user");
     }
     let fixture = Fixture::new().await;
-    let starter = ["setpriv", "--bounding-set=-kill", "--inh-caps=-kill"];
     let script = "timeout 1h setpriv --reuid=65534 sh -c 'echo $$; read go'; exit";
     let mut lockc = fixture.run_by(&starter, &format!("{BRIEF_GRACE} x"), script);
     let work = lockc.line().await;

@@ -5,8 +5,10 @@ use std::fs;
 
 use lockservice::testkit::{Process, Reserved, wait_until};
 use lockservice_test_support::launch::{Launch, TIMEOUT};
+use lockservice_test_support::skip::{skip, skip_without_root};
 
 use crate::support::lockc::Lockc;
+use crate::support::missing_namespaces;
 
 const HOSTS: [&str; 3] = ["127.0.48.1", "127.0.48.2", "127.0.48.3"];
 
@@ -76,6 +78,9 @@ async fn assert_none_bootstraps(replicas: &[Process]) {
 #[tokio::test]
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn replicas_that_share_a_name_form_no_cluster() {
+    if let Some(why) = missing_namespaces(&["--mount"]) {
+        return skip(why);
+    }
     let service = Service::new();
     assert_none_bootstraps(&service.start_three("")).await;
 }
@@ -83,6 +88,9 @@ async fn replicas_that_share_a_name_form_no_cluster() {
 #[tokio::test]
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn replicas_that_share_a_name_and_its_certificate_form_no_cluster() {
+    if let Some(why) = missing_namespaces(&["--mount"]) {
+        return skip(why);
+    }
     let service = Service::new();
     Lockc::at(format!("locks:{}", service.port))
         .into_assert()
@@ -96,6 +104,9 @@ async fn replicas_that_share_a_name_and_its_certificate_form_no_cluster() {
 
 #[tokio::test]
 async fn a_server_bootstraps_if_no_other_has_an_address_of_its_name() {
+    if let Some(why) = missing_namespaces(&["--mount"]) {
+        return skip_without_root(why);
+    }
     let service = Service::new();
     // The first server listens on both addresses of its name, and the second on only one.
     let at_both = service.start("locks", &HOSTS[..2], "");
