@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
+use rustix::process::{Pid, Resource, Signal, getrlimit, setrlimit};
 use rustix::time::{ClockId, clock_gettime};
 
 /// The variable that makes a debug build behave as on macOS.
@@ -110,15 +110,22 @@ pub(crate) fn disable_core_dumps() {
     let _ = setrlimit(Resource::Core, limit);
 }
 
-/// Raises the descriptor limit as far as this process may, and returns it. None if there is none.
-pub(crate) fn raise_descriptor_limit() -> Option<u64> {
-    /// The limit that macOS always grants. macOS reports no hard limit, but has one.
-    const OPEN_MAX: u64 = 10_240;
-    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    let current = maximum.or_else(|| Some(current?.max(OPEN_MAX)));
-    // If `setrlimit` fails, the old limit stays in effect.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current, maximum });
-    getrlimit(Resource::Nofile).current
+/// Returns the process group of a process, or of this one. None if it is unknown: a group from
+/// outside a PID namespace has the number 0 inside it, which the calls of rustix cannot return.
+pub(crate) fn process_group(process: Option<Pid>) -> Option<Pid> {
+    let group = nix::unistd::getpgid(process.map(nix_pid)).ok()?;
+    Pid::from_raw(group.as_raw())
+}
+
+/// Returns the number of the session of a process, or of this one. It is 0 for a session that was
+/// made outside the PID namespace.
+pub(crate) fn session(process: Option<Pid>) -> Option<i32> {
+    let session = nix::unistd::getsid(process.map(nix_pid)).ok()?;
+    Some(session.as_raw())
+}
+
+fn nix_pid(process: Pid) -> nix::unistd::Pid {
+    nix::unistd::Pid::from_raw(process.as_raw_pid())
 }
 
 /// Returns those of `signals` that this process does not ignore. Only with [`procfs`] is the

@@ -6,7 +6,6 @@ use std::future::pending;
 use std::io::{self, IsTerminal as _};
 use std::time::{Duration, SystemTime};
 
-use rustix::process::getpgrp;
 use rustix::termios::tcgetpgrp;
 use tokio::time::{sleep, timeout};
 
@@ -14,6 +13,7 @@ use crate::escape::escaped;
 use crate::exit::complain;
 use crate::lockc::phrases::HolderName;
 use crate::lockc::progress::Line;
+use crate::platform::process_group;
 use lockservice::clerk::{Clerk, InspectError, Unavailable};
 use lockservice::config::CALL_TIMEOUT;
 use lockservice::service::LockInfo;
@@ -43,7 +43,7 @@ pub(super) async fn tell(clerk: &Clerk, names: &[LockName], is_verbose: bool) ->
     let line = Line::new();
     loop {
         // A background process must not write into the line that the user is typing.
-        if tcgetpgrp(io::stderr()) == Ok(getpgrp()) {
+        if process_group(None).is_some_and(|own| tcgetpgrp(io::stderr()) == Ok(own)) {
             line.say(&waiting_now(clerk, names, EVERY).await);
         }
         sleep(EVERY).await;

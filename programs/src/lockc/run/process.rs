@@ -129,7 +129,7 @@ fn list_if(wanted: impl Fn(nix::unistd::Pid) -> bool) -> impl Iterator<Item = (P
 
 #[cfg(test)]
 mod tests {
-    use rustix::process::{getpgrp, getpid, getppid};
+    use rustix::process::{getpid, getppid};
 
     use super::*;
 
@@ -138,10 +138,11 @@ mod tests {
     fn a_process_reads_its_own_description() {
         let this = Process::read(getpid()).expect("it is there");
         assert_eq!(this.parent, getppid());
-        assert_eq!(this.group, getpgrp().as_raw_pid());
+        let group = crate::platform::process_group(None);
+        assert_eq!(Pid::from_raw(this.group), group);
         assert!(!this.is_zombie, "{this:?}");
         assert!(list().any(|(pid, _)| pid == getpid()));
-        assert!(list_group(getpgrp()).any(|(pid, _)| pid == getpid()));
+        assert!(group.is_none_or(|it| list_group(it).any(|(pid, _)| pid == getpid())));
         assert!(list_session().any(|(pid, _)| pid == getpid()));
     }
 

@@ -7,9 +7,9 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::process::Process;
-use crate::platform;
+use crate::platform::{self, process_group, session};
 use crate::signals::{FATAL, Signals};
-use rustix::process::{Signal, getpgid, getpgrp, getppid, getsid, kill_current_process_group};
+use rustix::process::{Signal, getppid, kill_current_process_group};
 
 /// Starts to catch the signals that `lockc run` forwards to the command.
 pub(super) fn catch_forwarded() -> io::Result<Signals> {
@@ -43,17 +43,21 @@ pub(super) fn stop_job(by: Signal) -> bool {
 }
 
 /// Whether no shell controls the process group of this process. A shell is an ancestor of the same
-/// session in another group.
+/// session in another group. An unknown group counts as orphaned.
 fn is_orphaned() -> bool {
+    let Some(group) = process_group(None) else {
+        return true;
+    };
     let mut ancestor = getppid();
     while let Some(process) = ancestor {
-        if getpgid(Some(process)) != Ok(getpgrp()) {
-            return getsid(Some(process)) != getsid(None);
+        if process_group(Some(process)) != Some(group) {
+            // If both numbers are 0, this process has inherited its session from that ancestor.
+            return session(Some(process)) != session(None);
         }
         let Some(process) = Process::read(process) else {
             // The ancestor cannot be read, so the process group decides: a shell with job control
             // puts each job into a group other than that of the session leader.
-            return getsid(None) == Ok(getpgrp());
+            return session(None) == Some(group.as_raw_pid());
         };
         ancestor = process.parent;
     }

@@ -265,8 +265,8 @@ impl Supervisor<'_> {
     fn brief_watchdog(&mut self) {
         self.reported_deadline = None;
         self.tell_time();
-        if let Some(terminal) = &self.terminal {
-            self.tell(WatchdogCommand::Home(terminal.home()));
+        if let Some(home) = self.terminal.as_ref().and_then(Terminal::home) {
+            self.tell(WatchdogCommand::Home(home));
         }
         self.tell(WatchdogCommand::Hold(self.job.origin()));
         for &pid in self.job.asked() {

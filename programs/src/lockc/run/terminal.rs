@@ -8,18 +8,19 @@ use std::fs::{File, OpenOptions};
 use std::io;
 
 use nix::sys::signal::{SigSet, SigmaskHow, Signal as TtySignal};
-use rustix::process::{Pid, getpgrp};
+use rustix::process::Pid;
 use rustix::termios::{tcgetpgrp, tcsetpgrp};
 
 use super::group::Group;
 use super::job::Job;
+use crate::platform;
 
 /// The terminal of this process. Dropping it takes the terminal back.
 #[derive(Debug)]
 pub(super) struct Terminal {
     tty: File,
-    /// The group of this process.
-    home: Pid,
+    /// The group of this process. If it is unknown, the terminal could not be taken back.
+    home: Option<Pid>,
     is_lent: bool,
 }
 
@@ -28,21 +29,21 @@ impl Terminal {
     pub(super) fn open() -> Option<Self> {
         Some(Self {
             tty: open().ok()?,
-            home: getpgrp(),
+            home: platform::process_group(None),
             is_lent: false,
         })
     }
 
     /// Lends the terminal to `group` if this process is in the foreground. Returns whether it did.
     pub(super) fn lend(&mut self, group: Group) -> bool {
-        if tcgetpgrp(&self.tty) == Ok(self.home) {
+        if self.home.is_some_and(|it| tcgetpgrp(&self.tty) == Ok(it)) {
             self.is_lent = tcsetpgrp(&self.tty, group.leader()).is_ok();
             return self.is_lent;
         }
         false
     }
 
-    pub(super) const fn home(&self) -> Pid {
+    pub(super) const fn home(&self) -> Option<Pid> {
         self.home
     }
 
@@ -53,12 +54,12 @@ impl Terminal {
     /// Takes the terminal back. Returns whether it was lent.
     pub(super) fn take_back(&mut self) -> bool {
         let was_lent = std::mem::take(&mut self.is_lent);
-        if was_lent {
+        if was_lent && let Some(home) = self.home {
             // This process is in the background, so `tcsetpgrp` would stop it with SIGTTOU unless
             // that signal is blocked.
             let blocked = SigSet::from(TtySignal::SIGTTOU).thread_swap_mask(SigmaskHow::SIG_BLOCK);
             // An error means that the terminal is gone.
-            let _ = tcsetpgrp(&self.tty, self.home);
+            let _ = tcsetpgrp(&self.tty, home);
             if let Ok(before) = blocked {
                 let _ = before.thread_set_mask();
             }

@@ -3,6 +3,7 @@
 use std::fs;
 
 use lockservice::Clerk;
+use lockservice_test_support::skip::skip_without_root;
 use lockservice_test_support::terminal::Terminal;
 use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
@@ -11,6 +12,7 @@ use tokio::time::timeout;
 use super::fixture::{FROM_A_TERMINAL, is_stopped};
 use crate::support::fixture::Fixture;
 use crate::support::lockc::LOCKC;
+use crate::support::missing_namespaces;
 use crate::support::program::TIMEOUT;
 
 const CTRL_C: &str = "\u{3}";
@@ -376,4 +378,42 @@ async fn ctrl_z_suspends_the_script_around_a_command_with_posix_alone() {
     shell.types("fg\non\n").await;
     shell.shows("and on on").await;
     shell.has_code(3).await;
+}
+
+/// Starts a program whose process group and session have the number 0.
+const UNSHARE: [&str; 4] = ["unshare", "--pid", "--fork", "--mount-proc"];
+
+#[tokio::test]
+async fn a_run_whose_group_is_outside_its_pid_namespace_leaves_the_terminal_alone() {
+    if let Some(why) = missing_namespaces(&UNSHARE[1..]) {
+        return skip_without_root(why);
+    }
+    let fixture = Fixture::new().await;
+    let mut shell = Shell::start(&fixture).await;
+    let lockc = format!("{} {LOCKC} run x --", UNSHARE.join(" "));
+    shell.types(&format!("{lockc} sh -c 'exit 7'\n")).await;
+    shell.has_code(7).await;
+    // A command that wants the terminal gets SIGHUP, and the shell keeps the terminal.
+    let reader = "sh -c 'trap \"echo h\"\"ung up; exit\" HUP; read a'";
+    shell.types(&format!("{lockc} {reader} &\n")).await;
+    shell.shows("hung up").await;
+    shell.types("wait\n").await;
+    shell.reads().await;
+    assert_eq!(fixture.code("-n x", "true").await, Some(0));
+}
+
+#[tokio::test]
+async fn a_shell_in_a_pid_namespace_suspends_a_run() {
+    if let Some(why) = missing_namespaces(&UNSHARE[1..]) {
+        return skip_without_root(why);
+    }
+    let fixture = Fixture::new().await;
+    let command = format!("exec {} --kill-child bash --norc -i", UNSHARE.join(" "));
+    let mut shell = Shell::running(&fixture, &command);
+    shell.shows("READY> ").await;
+    shell.runs("echo r\"\"eady; read a; echo b\"\"ack $a").await;
+    shell.shows("ready").await;
+    shell.suspends().await;
+    shell.types("fg\nit\n").await;
+    shell.shows("back it").await;
 }
