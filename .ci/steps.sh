@@ -24,11 +24,42 @@ EXTRAS=jemalloc,otel
 # The tests that need root. Neither `cargo test` nor `--all-targets` includes them.
 ROOT_TESTS=(--test hosts --test memory)
 
+# The tests of `cargo test` that skip without the rights of root. The step `root` runs them.
+RUN_AS_ROOT=(
+    a_server_bootstraps_if_no_other_has_an_address_of_its_name
+    work_that_lockc_may_not_signal_is_named_and_keeps_the_lock
+    a_run_whose_group_is_outside_its_pid_namespace_leaves_the_terminal_alone
+    a_shell_in_a_pid_namespace_suspends_a_run
+)
+
 # The tests that keep every core busy. They run one at a time, so that they starve no other.
 LOADS=(
     a_large_snapshot a_server_with_many_holders more_observers_than_a_connection
     thousands_of_handshakes a_hundred_distant_clerks
 )
+
+# Runs the README's test command as its reader does: without root, with the 256 descriptors of
+# macOS, and in a shell that is set up for a deployment with TLS.
+check_tests() (
+    # In a user namespace, root becomes an ordinary user without capabilities. That user still owns
+    # the checkout and the toolchain, which another one may not even read.
+    local user=(unshare --map-user=65534 --map-group=65534)
+    if ((EUID != 0)); then
+        user=()
+    elif ! "${user[@]}" true; then
+        skip "the tests run as root: there are no user namespaces"
+        user=()
+    fi
+    ulimit -Sn 256
+    env LOCK_SERVERS=127.0.0.1:1,127.0.0.1:2 LOCK_TLS_CA=/nonexistent/ca.pem \
+        LOCK_TLS_CERT=/nonexistent/client.pem LOCK_TLS_KEY=/nonexistent/client-key.pem \
+        "RUN_AS_ROOT=${RUN_AS_ROOT[*]}" ${user[@]+"${user[@]}"} cargo test --locked
+)
+
+check_as_root() {
+    cargo test --locked --test system -- "${RUN_AS_ROOT[@]}"
+    cargo test --locked "${ROOT_TESTS[@]}"
+}
 
 check_features() {
     local features
@@ -371,8 +402,8 @@ step() {
         lint) cargo test --locked --test lint ;;
         axum) check_axum_example ;;
         tools) install_tools || skip "the tests that lack a program will be skipped, and say so" ;;
-        test) cargo test --locked ;;
-        root) cargo test --locked "${ROOT_TESTS[@]}" ;;
+        test) check_tests ;;
+        root) check_as_root ;;
         exhaustive) check_exhaustively ;;
         contract) check_contract ;;
         loads) tests/loads/run check ;;
