@@ -79,11 +79,14 @@ install_promtool() {
     PATH=$PWD/target/prometheus/usr/bin:$PATH
     command -v promtool >/dev/null && return
     ((EUID == 0)) && command -v apt-get >/dev/null && apt-get -qq update || return
+    # From Debian 13 on, it has a package of its own.
+    local package=prometheus
+    [[ $(apt-cache policy promtool) != *"Candidate: "[0-9]* ]] || package=promtool
     (
         mkdir -p target && cd target &&
-            apt-get -qq -o APT::Sandbox::User=root download prometheus &&
-            dpkg-deb --extract prometheus_*.deb prometheus && rm prometheus_*.deb
-    )
+            apt-get -qq -o APT::Sandbox::User=root download "$package" &&
+            dpkg-deb --extract "$package"_*.deb prometheus && rm "$package"_*.deb
+    ) && command -v promtool >/dev/null
 }
 
 # The same for HAProxy. The libraries that it needs are installed, as they start nothing.

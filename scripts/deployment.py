@@ -154,7 +154,9 @@ class Deployment:
             print("the status page is not opened: Chromium is not installed")
             assert not os.environ.get("FAIL_ON_SKIP"), "FAIL_ON_SKIP is set"
             return
-        browser = "chromium --headless --disable-gpu --disable-background-networking"
+        # The sandbox needs a user namespace, which Ubuntu denies to an ordinary user. The browser
+        # runs in a container, and opens only this page.
+        browser = "chromium --headless --no-sandbox --disable-gpu --disable-background-networking"
         dump = f"{browser} --virtual-time-budget=5000 --dump-dom {STATUS_PAGE}"
         page = self.workstation.run(dump, READER)
         for text in [f"The {self.engine} is whole", "jobs/worker", "reports/demo"]:

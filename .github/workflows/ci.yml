@@ -16,7 +16,7 @@ concurrency:
 jobs:
   # `.ci/run` has the only list of the steps.
   list:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 5
     outputs:
       steps: ${{ steps.list.outputs.steps }}
@@ -31,7 +31,7 @@ jobs:
   step:
     name: ${{ matrix.step }}
     needs: list
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 45
     strategy:
       fail-fast: false
@@ -54,7 +54,9 @@ jobs:
       # As root, it installs what its steps need, and runs those that need namespaces. Git must
       # accept a checkout of another user.
       - run: sudo git config --system --add safe.directory "$GITHUB_WORKSPACE"
-      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run tools "$STEP"
+      - run: >-
+          sudo --preserve-env=CI,FAIL_ON_SKIP
+          env "PATH=$PATH" "HOME=$HOME" .ci/run tools "$STEP"
         env:
           FAIL_ON_SKIP: 1
           STEP: ${{ matrix.step }}
@@ -68,7 +70,7 @@ jobs:
   check:
     if: always()
     needs: step
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 5
     steps:
       - run: test "$RESULT" = success
@@ -77,7 +79,7 @@ jobs:
 
   # The step `package` of `.ci/run` builds nothing, to save time.
   crates:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 20
     steps:
       - uses: actions/checkout@v7
@@ -85,7 +87,7 @@ jobs:
 
   # The README's command. Tests that need Linux are ignored or left out.
   macos:
-    runs-on: macos-latest
+    runs-on: macos-15
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v7
@@ -97,7 +99,7 @@ jobs:
 
   # Only the client: the tests need a server.
   windows:
-    runs-on: windows-latest
+    runs-on: windows-2025
     timeout-minutes: 20
     steps:
       - uses: actions/checkout@v7
@@ -106,7 +108,7 @@ jobs:
 
   # Advisories change without a commit, so they are a warning, not a failure of the change.
   advisories:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 10
     steps:
       - uses: actions/checkout@v7

@@ -12,7 +12,7 @@ permissions:
 
 jobs:
   shapes:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v7
@@ -21,7 +21,7 @@ jobs:
 
   tools:
     name: ${{ matrix.step }}
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 45
     strategy:
       fail-fast: false
@@ -34,7 +34,9 @@ jobs:
       - if: matrix.step == 'node'
         run: npm --prefix node update --ignore-scripts
       - run: sudo git config --system --add safe.directory "$GITHUB_WORKSPACE"
-      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run tools "$STEP"
+      - run: >-
+          sudo --preserve-env=CI,FAIL_ON_SKIP,CONDA_PINS,PYTHON_PINS
+          env "PATH=$PATH" "HOME=$HOME" .ci/run tools "$STEP"
         env:
           FAIL_ON_SKIP: 1
           CONDA_PINS: /dev/null

@@ -17,7 +17,7 @@ defaults:
 jobs:
   # The job `linux` runs the tests in Rust. These run as in `ci.yml`.
   clients:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 60
     strategy:
       matrix:
@@ -29,13 +29,15 @@ jobs:
       - uses: mamba-org/setup-micromamba@v3
       - run: rustup toolchain install
       - run: sudo git config --system --add safe.directory "$GITHUB_WORKSPACE"
-      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run tools "$STEP"
+      - run: >-
+          sudo --preserve-env=CI,FAIL_ON_SKIP
+          env "PATH=$PATH" "HOME=$HOME" .ci/run tools "$STEP"
         env:
           FAIL_ON_SKIP: 1
           STEP: ${{ matrix.step }}
 
   linux:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v7
@@ -67,7 +69,7 @@ jobs:
           path: dist
 
   macos:
-    runs-on: macos-latest
+    runs-on: macos-15
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v7
@@ -99,7 +101,7 @@ jobs:
   github:
     if: github.event_name == 'push'
     needs: [clients, linux, macos]
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     environment: release
     permissions:
       contents: write
@@ -119,7 +121,7 @@ jobs:
   pypi:
     if: github.event_name == 'push'
     needs: [clients, linux, macos]
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     strategy:
       fail-fast: false
       matrix:
@@ -144,7 +146,7 @@ jobs:
   crates:
     if: github.event_name == 'push'
     needs: [clients, linux, macos]
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     environment: release
     permissions:
       contents: read
@@ -167,7 +169,7 @@ jobs:
   npm:
     if: github.event_name == 'push'
     needs: [clients, linux, macos]
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     environment: release
     permissions:
       id-token: write
@@ -185,7 +187,7 @@ jobs:
   image:
     if: github.event_name == 'push'
     needs: [clients, linux, macos]
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     environment: release
     permissions:
       packages: write
