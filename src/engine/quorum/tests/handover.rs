@@ -82,8 +82,8 @@ impl Site {
 }
 
 #[track_caller]
-fn assert_refused(result: Result<(), CommandError>, cause: &str) {
-    let Err(CommandError::Refused(Refused::Unreachable { why, .. })) = &result else {
+fn assert_refused(result: &Result<(), CommandError>, cause: &str) {
+    let Err(CommandError::Refused(Refused::Unreachable { why, .. })) = result else {
         panic!("{result:?}");
     };
     assert!(why.contains(cause), "{why}");
@@ -95,13 +95,13 @@ async fn a_follower_that_cannot_connect_gets_no_leadership() {
     sleep(NOTICED).await;
     let term = site.term().await;
     let transferred = site.command().transfer(site.one_way.id).await;
-    assert_refused(transferred, "cannot connect to the leader");
+    assert_refused(&transferred, "cannot connect to the leader");
 
     // A dead member stays removable beside it.
     site.healthy.task.abort();
     assert_eq!(site.command().remove(site.healthy.id).await, Ok(()));
     let removed = site.command().remove(site.leader.id).await;
-    assert_refused(removed, "cannot connect to the leader");
+    assert_refused(&removed, "cannot connect to the leader");
     let clerk = site.leader.clerk(&site.network).await;
     assert_eq!(clerk.lock("after").await, Ok(true));
     assert_eq!(site.term().await, term);
@@ -148,7 +148,7 @@ async fn a_leader_whose_handover_fails_stands_again_and_is_asked_for_no_second_o
         let command = async {
             if removes_leader {
                 let removed = site.command().remove(site.leader.id).await;
-                assert_refused(removed, "did not take over");
+                assert_refused(&removed, "did not take over");
             } else {
                 let transferred = site.command().transfer(site.one_way.id).await;
                 assert!(matches!(transferred, Err(CommandError::Unknown(_))));
