@@ -41,13 +41,21 @@ LOADS=(
 # Runs the README's test command as its reader does: without root, with the 256 descriptors of
 # macOS, and in a shell that is set up for a deployment with TLS.
 check_tests() (
-    # In a user namespace, root becomes an ordinary user without capabilities. That user still owns
-    # the checkout and the toolchain, which another one may not even read.
-    local user=(unshare --map-user=65534 --map-group=65534)
-    if ((EUID != 0)); then
-        user=()
-    elif ! "${user[@]}" true; then
-        skip "the tests run as root: there are no user namespaces"
+    local user=() owner
+    if ((EUID == 0)) && [[ ! -O . ]]; then
+        # Under sudo, the checkout's owner runs them, and gets what earlier steps have built. Files
+        # of the background steps may vanish meanwhile, which is no error.
+        owner=$(stat --format %u:%g .)
+        [[ ! -d ${CARGO_TARGET_DIR:-target} ]] ||
+            chown --recursive "$owner" "${CARGO_TARGET_DIR:-target}" || true
+        user=(setpriv "--reuid=${owner%:*}" "--regid=${owner#*:}" --clear-groups)
+    elif ((EUID == 0)); then
+        # In a user namespace, root becomes an ordinary user without capabilities. That user still
+        # owns the checkout and the toolchain, which another one may not even read.
+        user=(unshare --map-user=65534 --map-group=65534)
+    fi
+    if ! ${user[@]+"${user[@]}"} true; then
+        skip "the tests run as root, which cannot give up its rights here"
         user=()
     fi
     ulimit -Sn 256

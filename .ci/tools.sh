@@ -81,7 +81,7 @@ install_promtool() {
     ((EUID == 0)) && command -v apt-get >/dev/null && apt-get -qq update || return
     # From Debian 13 on, it has a package of its own.
     local package=prometheus
-    [[ $(apt-cache policy promtool) != *"Candidate: "[0-9]* ]] || package=promtool
+    [[ $(LC_ALL=C apt-cache policy promtool) != *"Candidate: "[0-9]* ]] || package=promtool
     (
         mkdir -p target && cd target &&
             apt-get -qq -o APT::Sandbox::User=root download "$package" &&

@@ -30,12 +30,8 @@ impl Hosting {
         let name = format!("server {}", config.me);
         match self {
             Self::Processes { program, args } => {
-                let mut lockd = Command::new(program);
+                let mut lockd = lockd(program, has_tls_mode());
                 lockd.args(arguments(&config)).args(args);
-                // `lockd` would take a client's certificate in the user's shell for its own.
-                for variable in TLS_FILES {
-                    lockd.env_remove(variable);
-                }
                 let log = log_file(directory, config.me);
                 Process::spawn(name, &mut lockd, log).map(Host::Process)
             }
@@ -47,6 +43,23 @@ impl Hosting {
             Self::Memory => Ok(Host::Memory(InMemory::start(|stop| serve(config, stop)))),
         }
     }
+}
+
+/// A command for `lockd`, which would take a client's certificate in the user's shell for its own.
+/// Only servers have a TLS mode, so with one the files are meant for them.
+fn lockd(program: &Path, has_tls_mode: bool) -> Command {
+    let mut lockd = Command::new(program);
+    if !has_tls_mode {
+        for variable in TLS_FILES {
+            lockd.env_remove(variable);
+        }
+    }
+    lockd
+}
+
+#[expect(clippy::disallowed_methods, reason = "the servers inherit it")]
+fn has_tls_mode() -> bool {
+    std::env::var_os("LOCK_TLS").is_some_and(|mode| !mode.is_empty())
 }
 
 /// The log file of a server that runs as a process.
@@ -141,5 +154,16 @@ impl Host {
                     .expect("the server does not panic");
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn servers_inherit_the_files_for_tls_only_with_a_mode() {
+        let removed = |has_mode| lockd(Path::new("lockd"), has_mode).get_envs().count();
+        assert_eq!([removed(false), removed(true)], [TLS_FILES.len(), 0]);
     }
 }
