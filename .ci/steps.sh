@@ -52,7 +52,7 @@ check_tests() (
     elif ((EUID == 0)); then
         # In a user namespace, root becomes an ordinary user without capabilities. That user still
         # owns the checkout and the toolchain, which another one may not even read.
-        user=(unshare --map-user=65534 --map-group=65534)
+        user=(unshare --map-user=1000 --map-group=1000)
     fi
     if ! ${user[@]+"${user[@]}"} true; then
         skip "the tests run as root, which cannot give up its rights here"

@@ -246,7 +246,8 @@ fn the_pure_parts_draw_no_random_numbers_and_have_no_order_of_their_own() {
 }
 
 /// The modules that each module of the library may use, and those that the programs may.
-const ARROWS: [(&str, &[&str]); 23] = [
+const ARROWS: [(&str, &[&str]); 24] = [
+    ("descriptors", &[]),
     ("user_file", &[]),
     ("types", &[]),
     ("config", &[]),
@@ -324,6 +325,7 @@ const ARROWS: [(&str, &[&str]); 23] = [
     (
         "programs",
         &[
+            "descriptors",
             "user_file",
             "settings",
             "administration",
@@ -342,6 +344,7 @@ const ARROWS: [(&str, &[&str]); 23] = [
     (
         "testkit",
         &[
+            "descriptors",
             "administration",
             "types",
             "config",
