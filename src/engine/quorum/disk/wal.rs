@@ -144,7 +144,7 @@ impl Wal {
         Ok((wal, log.recovered))
     }
 
-    /// Makes the log continue the snapshot that ends with the entry `last`, and updates `recovered`.
+    /// Makes the log, and `recovered`, continue the snapshot that ends with the entry `last`.
     ///
     /// A crash can come between the publication of a snapshot and the purge of the log. If the log
     /// lacks that entry, its own entries are either in the snapshot, or conflict with a committed
