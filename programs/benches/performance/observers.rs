@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::calls::fill;
 use crate::deployment::{Deployment, Plan};
-use crate::process::{CpuMeter, raise_descriptor_limit};
+use crate::process::CpuMeter;
 use crate::{Common, TIMEOUT, name, spread};
 
 const LOCK: &str = "service/leader";
@@ -39,7 +39,7 @@ enum Figure {
 }
 
 pub(crate) async fn measure(common: &Common, options: &Options) {
-    raise_descriptor_limit();
+    lockservice::descriptors::raise_limit();
     let wants = |figure| options.only.contains(&figure);
     let (observers, locks) = common.scale((1_000, 1_000_000), (10, 1_000));
     let observers = options.observers.unwrap_or(observers);

@@ -7,7 +7,6 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use lockservice::testkit::Process;
-use rustix::process::{Resource, getrlimit, setrlimit};
 use tempfile::TempDir;
 
 /// A directory on the disk of the build: the usual temporary one may be in memory.
@@ -19,12 +18,6 @@ pub(crate) fn directory() -> TempDir {
 
 pub(crate) fn this_program() -> PathBuf {
     std::env::current_exe().expect("the path of this program")
-}
-
-pub(crate) fn raise_descriptor_limit() {
-    let mut descriptors = getrlimit(Resource::Nofile);
-    descriptors.current = descriptors.maximum;
-    setrlimit(Resource::Nofile, descriptors).expect("the soft limit can be raised");
 }
 
 /// A command that the kernel kills when this thread ends, however it ends.

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use libtest_mimic::Trial;
+use lockservice::descriptors::raise_limit;
 use lockservice_test_support::deployment::Engine;
 use lockservice_test_support::wait::{Verdict, ensure};
-use rustix::process::{Resource, getrlimit, setrlimit};
 
 use crate::history::{Attempt, History};
 use crate::judge::{self, Finding, Ruling};
@@ -25,9 +25,7 @@ const SHOWN: usize = 5;
 type Judge = fn(Engine, u64, &Settings, &Path) -> Verdict<(Ruling, String)>;
 
 pub(crate) fn run(engine: Engine, settings: &Settings, judge: Judge) -> Verdict {
-    let mut descriptors = getrlimit(Resource::Nofile);
-    descriptors.current = descriptors.maximum;
-    setrlimit(Resource::Nofile, descriptors)?;
+    raise_limit();
 
     let start = Instant::now();
     let wanted = settings.seeds.clone().count();

@@ -54,7 +54,7 @@ impl Report {
 }
 
 pub(crate) async fn serve() {
-    crate::process::raise_descriptor_limit();
+    lockservice::descriptors::raise_limit();
     let mut holders = Holders::default();
     let mut orders = BufReader::new(stdin()).lines();
     while let Some(order) = orders.next_line().await.expect("a pipe") {

@@ -5,10 +5,9 @@ use std::fmt;
 use std::fs;
 use std::iter::successors;
 
-use nix::unistd::{getpgid, getsid};
 use rustix::process::Pid;
 
-use crate::platform::procfs;
+use crate::platform::{process_group, procfs, session};
 
 /// The name of this program as a watchdog.
 pub(super) const WATCHDOG: &str = "lock-watchdog";
@@ -105,24 +104,22 @@ pub(super) fn list() -> impl Iterator<Item = (Pid, Process)> {
 /// Lists the processes of one process group.
 pub(super) fn list_group(leader: Pid) -> impl Iterator<Item = (Pid, Process)> {
     let number = leader.as_raw_pid();
-    let listed = list_if(move |pid| getpgid(Some(pid)).is_ok_and(|it| it.as_raw() == number));
+    let listed = list_if(move |pid| process_group(Some(pid)) == Some(leader));
     listed.filter(move |(_, process)| process.group == number)
 }
 
 /// Lists the processes in the session of this process, in the sense of `setsid`.
 pub(super) fn list_session() -> impl Iterator<Item = (Pid, Process)> {
-    let own = getsid(None);
-    list_if(move |pid| getsid(Some(pid)) == own)
+    let own = session(None);
+    list_if(move |pid| session(Some(pid)) == own)
 }
 
 /// Reads only the `wanted` processes, because reading all takes long, and a deadline may be near.
-/// `wanted` takes the `Pid` of `nix`, because `rustix` cannot return the group or session 0 of a
-/// kernel thread.
-fn list_if(wanted: impl Fn(nix::unistd::Pid) -> bool) -> impl Iterator<Item = (Pid, Process)> {
+fn list_if(wanted: impl Fn(Pid) -> bool) -> impl Iterator<Item = (Pid, Process)> {
     let entries = procfs().and_then(|procfs| fs::read_dir(procfs).ok());
     entries.into_iter().flatten().filter_map(move |entry| {
         let number = entry.ok()?.file_name().to_str()?.parse().ok()?;
-        let pid = Pid::from_raw(number).filter(|_| wanted(nix::unistd::Pid::from_raw(number)))?;
+        let pid = Pid::from_raw(number).filter(|pid| wanted(*pid))?;
         Some((pid, Process::read(pid)?))
     })
 }
@@ -138,7 +135,7 @@ mod tests {
     fn a_process_reads_its_own_description() {
         let this = Process::read(getpid()).expect("it is there");
         assert_eq!(this.parent, getppid());
-        let group = crate::platform::process_group(None);
+        let group = process_group(None);
         assert_eq!(Pid::from_raw(this.group), group);
         assert!(!this.is_zombie, "{this:?}");
         assert!(list().any(|(pid, _)| pid == getpid()));

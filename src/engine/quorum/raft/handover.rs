@@ -78,7 +78,7 @@ impl Consensus {
         }
     }
 
-    fn has_handed_over(&self, term: Term) -> bool {
+    pub(super) fn has_handed_over(&self, term: Term) -> bool {
         self.handed_over.load(Ordering::Relaxed) == term.0
     }
 

@@ -7,7 +7,6 @@
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
-use std::sync::atomic::Ordering;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -97,7 +96,7 @@ impl Consensus {
         let Some(Own { membership, .. }) = own else {
             return false;
         };
-        if self.handed_over.load(Ordering::Relaxed) == term.0 {
+        if self.has_handed_over(term) {
             return false;
         }
         let others = self.other_voters(&membership);
