@@ -250,7 +250,10 @@ fn hint(error: &BindError) -> &'static str {
         BindError::Address { source, .. } => source,
         BindError::NotAPair { .. } => return "; set the same two in --servers on both",
         BindError::Unreachable { .. } => return "; name one with --advertise",
-        BindError::Bootstrap { .. } => return "; set the same --servers on each member",
+        BindError::Bootstrap { .. } => {
+            return "; set the same --servers on each member, or to join a cluster that exists, \
+                    remove --bootstrap";
+        }
         BindError::IsolationAddress { .. } => return "; name a closed port there",
         _ => return "",
     };

@@ -59,26 +59,30 @@ impl MemberOptions {
     }
 
     /// Checks what can be known without binding the address, and changes nothing. It does not ask
-    /// whether a server uses the data directory now.
+    /// whether a server uses the data directory now. Returns whether that directory is new.
     ///
     /// # Errors
     ///
-    /// [`BindError`] if the data directory cannot be used, or if others could not reach the
-    /// address.
-    pub fn check(&self) -> Result<(), BindError> {
-        self.check_bootstrap()?;
+    /// [`BindError`] if the data directory or the list to bootstrap cannot be used, or if others
+    /// could not reach the address.
+    pub fn check(&self) -> Result<bool, BindError> {
         reachable(self.advertise.as_ref().unwrap_or(&self.listen))?;
-        Storage::check(&self.data_dir).map_err(|error| BindError::Data {
+        let belongs = Storage::check(&self.data_dir).map_err(|error| BindError::Data {
             reason: error.to_string(),
-        })
+        })?;
+        self.may_bootstrap(belongs == Some(true))?;
+        Ok(belongs.is_none())
     }
 
-    const fn check_bootstrap(&self) -> Result<(), BindError> {
+    /// Whether the member may initialize a cluster. Once it `belongs` to one, its list follows the
+    /// membership, and can have a length with which no cluster may begin.
+    const fn may_bootstrap(&self, belongs: bool) -> Result<bool, BindError> {
         let count = self.servers.len();
-        if self.bootstrap && !matches!(count, 1 | 3 | 5) {
+        let is_valid = matches!(count, 1 | 3 | 5);
+        if self.bootstrap && !is_valid && !belongs {
             return Err(BindError::Bootstrap { count });
         }
-        Ok(())
+        Ok(self.bootstrap && is_valid)
     }
 }
 
@@ -131,22 +135,22 @@ impl Server {
         observer: Observer,
         opening: impl Future<Output = Result<Storage, String>>,
     ) -> Result<Self, BindError> {
-        options.check_bootstrap()?;
         let limits = options.limits.within_memory();
-        let network = options.trust.over(options.network, None);
+        let network = options.trust.over(options.network.clone(), None);
         let listener = listen(&*network, &options.listen).await?;
         let local = listener.local_addr();
-        let address = options.advertise.unwrap_or(local);
+        let address = options.advertise.clone().unwrap_or(local);
         reachable(&address)?;
         let storage = opening.await;
         let storage = storage.map_err(|reason| BindError::Data { reason })?;
+        let bootstrap = options.may_bootstrap(storage.belongs_to_cluster())?;
         Ok(Self {
             me: None,
             infers_isolation: false,
             engine: EngineConfig::Quorum(Box::new(MemberConfig {
                 address,
                 servers: options.servers,
-                bootstrap: options.bootstrap,
+                bootstrap,
                 storage,
                 timing: options.timing,
                 limits,

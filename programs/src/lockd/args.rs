@@ -149,7 +149,11 @@ pub(super) enum Command {
     /// Check a server's configuration, and query the other servers
     ///
     /// It takes the same options, environment and configuration file as the start, and neither
-    /// binds the address nor changes anything. The exit code is 0 if the server would start.
+    /// binds the address nor changes anything, so it can run beside the server. The exit code is 0
+    /// if the server would start.
+    ///
+    /// Run it as the server's user, as it sees only the rights of its own. It does not see ports
+    /// that other processes hold, a service's sandbox, or damage beyond the start of a snapshot.
     #[command(subcommand)]
     Check(ServerCommand),
     /// Print a completion script
@@ -230,6 +234,7 @@ pub(super) struct MemberArgs {
     ///
     /// Give each member the same list of one, three or five addresses. The cluster forms only when
     /// all of them respond and are empty, so the option can stay set while the list is current.
+    /// Once this member belongs to a cluster, the list may have any length.
     #[arg(long, env = "LOCK_BOOTSTRAP", value_parser = BoolishValueParser::new())]
     bootstrap: bool,
     /// Only for a pair

@@ -1,8 +1,8 @@
 //! `lockd check`: checks whether a server would start, and whether its peers are compatible.
 //!
-//! The check works while the server runs, and changes nothing. It briefly binds a free port at the
-//! server's host, as only that shows whether the host is this machine.
+//! The check works while the server runs, and changes nothing.
 
+mod listeners;
 mod others;
 
 use std::io;
@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 
+use self::listeners::{SharedAddress, check_distinct, local};
 use self::others::Others;
 use super::args::{Cli, ServerOptions, TrustError};
 use super::loopback::{LOOK_UP_TIMEOUT, LoopbackError, check_listed, check_peer_reach};
@@ -21,8 +22,8 @@ use crate::escape::escaped;
 use crate::exit::{Exit, block_on, complain};
 use crate::output::answer;
 use crate::units;
-use lockservice::server::BindError;
-use lockservice::transport::{Addr, Network as _, SystemNetwork};
+use lockservice::server::{BindError, MemberOptions};
+use lockservice::transport::Addr;
 
 /// Why a server would not start, or would be of no use.
 #[derive(Debug, thiserror::Error)]
@@ -36,10 +37,19 @@ enum CheckError {
     Trust(#[from] TrustError),
     #[error(transparent)]
     Loopback(#[from] LoopbackError),
+    #[error("{0}: {1}")]
+    Listener(&'static str, #[source] BindError),
     #[error("--admin: {0}")]
     Admin(#[from] OpenError),
     #[error("--http: {0}")]
     Http(#[source] TrustError),
+    #[error(transparent)]
+    Shared(#[from] SharedAddress),
+    #[error(
+        "{} is in the data directory, which must be empty at the first start: put it elsewhere",
+        .0.display()
+    )]
+    InNewDataDir(PathBuf),
     #[error("cannot write the {log} log to {}: {source}", .path.display())]
     Log {
         log: &'static str,
@@ -97,20 +107,34 @@ async fn check(cli: &Cli, server: &ServerOptions, trust: &TrustFiles) -> Result<
             config.listen_addr()
         }
         ServerOptions::Member(options) => {
-            options.check()?;
+            let is_new = options.check()?;
+            if is_new {
+                check_stays_empty(cli, options)?;
+            }
             &options.listen
         }
     };
     cli.check_reach(trust, &[local(listen).await?])?;
-    if let Some(admin) = &cli.admin.address
-        && trust.tls.is_none()
-    {
-        check_local_admin(&local(admin).await?)?;
+    if let Some(admin) = &cli.admin.address {
+        let admin = local(admin)
+            .await
+            .map_err(|error| CheckError::Listener("--admin", error))?;
+        if trust.tls.is_none() {
+            check_local_admin(&admin)?;
+        }
     }
     if let Some(http) = &cli.http.address {
-        let reach = cli.check_reach(trust, &[local(http).await?]);
-        reach.map_err(CheckError::Http)?;
+        let http = local(http)
+            .await
+            .map_err(|error| CheckError::Listener("--http", error))?;
+        cli.check_reach(trust, &[http]).map_err(CheckError::Http)?;
     }
+    check_distinct(&[
+        ("the server", Some(listen)),
+        ("--admin", cli.admin.address.as_ref()),
+        ("--http", cli.http.address.as_ref()),
+    ])
+    .await?;
     for (log, path) in [
         ("audit", &cli.logs.audit),
         ("history", &cli.logs.history_log),
@@ -127,34 +151,40 @@ async fn check(cli: &Cli, server: &ServerOptions, trust: &TrustFiles) -> Result<
     Ok(())
 }
 
-/// Returns the address that a server would have if it listened there.
-async fn local(listen: &Addr) -> Result<Addr, BindError> {
-    let host_and_port = match listen {
-        Addr::Tcp(address) => address.rsplit_once(':'),
+/// Checks the files that a start creates before it opens its data directory.
+fn check_stays_empty(cli: &Cli, options: &MemberOptions) -> Result<(), CheckError> {
+    let Ok(data_dir) = options.data_dir.canonicalize() else {
+        return Ok(());
+    };
+    let socket = match &options.listen {
+        Addr::Unix(path) => Some(path),
         _ => None,
     };
-    let Some((host, port)) = host_and_port else {
-        return Ok(listen.clone());
-    };
-    let free_port = Addr::Tcp(format!("{host}:0"));
-    let listener = SystemNetwork::default().listen(&free_port).await;
-    let listener = listener.map_err(|source| BindError::Address {
-        addr: listen.clone(),
-        source,
-    })?;
-    let local = listener.local_addr().to_string();
-    let ip = local.rsplit_once(':').map_or(host, |(ip, _)| ip);
-    Ok(Addr::Tcp(format!("{ip}:{port}")))
+    let files = [
+        cli.logs.audit.as_ref(),
+        cli.logs.history_log.as_ref(),
+        socket,
+    ];
+    for file in files.into_iter().flatten() {
+        if directory_of(file)
+            .canonicalize()
+            .is_ok_and(|it| it == data_dir)
+        {
+            return Err(CheckError::InNewDataDir(file.clone()));
+        }
+    }
+    Ok(())
+}
+
+fn directory_of(file: &Path) -> &Path {
+    let parent = file.parent().filter(|parent| *parent != Path::new(""));
+    parent.unwrap_or_else(|| Path::new("."))
 }
 
 /// Checks that a file can be written, or made.
 fn check_writable(path: &Path) -> Result<(), Errno> {
     match access(path, Access::WRITE_OK) {
-        Err(Errno::NOENT) => {
-            let parent = path.parent().filter(|parent| *parent != Path::new(""));
-            let parent = parent.unwrap_or_else(|| Path::new("."));
-            access(parent, Access::WRITE_OK | Access::EXEC_OK)
-        }
+        Err(Errno::NOENT) => access(directory_of(path), Access::WRITE_OK | Access::EXEC_OK),
         other => other,
     }
 }

@@ -24,6 +24,9 @@ const WARNINGS: [(Duration, &str); 3] = [
     (Duration::from_hours(21 * 24), "expires within 21 days"),
 ];
 
+/// What a refused reload means. Nothing else tells it, as `systemctl reload` succeeds.
+pub(super) const NEXT_START: &str = "until that is corrected, the next start will fail";
+
 /// Counts how often the files of this process were read again, by the result.
 pub(super) static RELOADS: LazyLock<Counters> =
     LazyLock::new(|| Counters::new(&["applied", "refused"]));
@@ -108,7 +111,8 @@ impl TrustFiles {
                     if is_signalled || refused.as_ref() != Some(&error) {
                         tracing::error!(
                             target: AUDIT,
-                            "the certificates and the access policy stay as they were: {error}"
+                            "the certificates and the access policy stay as they were: {error}; \
+                             {NEXT_START}"
                         );
                         refused = Some(error);
                     }

@@ -20,10 +20,12 @@
 //!   a second sync that succeeds would prove nothing.
 
 mod change;
+mod check;
 mod data_dir;
 mod error;
 mod frame;
 mod identity;
+mod names;
 #[cfg(feature = "testkit")]
 pub mod simulated;
 mod snapshot;
@@ -145,14 +147,4 @@ fn read_range(file: &dyn DiskFile, from: u64, to: u64) -> Result<Vec<u8>, DiskEr
     let mut bytes = vec![0; length];
     file.read_at(&mut bytes, from)?;
     Ok(bytes)
-}
-
-/// Replaces a small file as a whole, durably: a crash leaves the old one or the new one.
-fn replace(disk: &dyn Disk, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
-    let new = format!("{name}.new");
-    let file = disk.create(&new, 0)?;
-    file.write_at(bytes, 0)?;
-    file.sync()?;
-    disk.rename(&new, name)?;
-    disk.sync()
 }

@@ -84,12 +84,18 @@ impl Storage {
         )
     }
 
-    /// Checks the data directory `path` and whose it is, without its log, and changes nothing.
-    pub(crate) fn check(path: &Path) -> Result<(), OpenError> {
-        match disk::DataDir::check(path)? {
-            Some(identity) => decode_metadata(path, &identity).map(drop),
-            None => Ok(()),
-        }
+    /// Checks the data directory `path` and its log, and changes nothing. Returns none if the
+    /// directory is new, and otherwise whether it belongs to a cluster.
+    pub(crate) fn check(path: &Path) -> Result<Option<bool>, OpenError> {
+        let Some(identity) = disk::DataDir::check(path)? else {
+            return Ok(None);
+        };
+        Ok(Some(decode_metadata(path, &identity)?.identity.is_some()))
+    }
+
+    /// Whether the member has initialized or joined a cluster.
+    pub(crate) const fn belongs_to_cluster(&self) -> bool {
+        self.identity.is_some()
     }
 
     /// Opens a simulated disk. Its segments are short and its log is small, so that a short run

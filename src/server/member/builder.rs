@@ -57,7 +57,8 @@ impl MemberBuilder {
     /// Default: no, the server waits for `lockc members init` or `lockc members add`.
     ///
     /// The cluster forms only when all of them respond and are empty. So this can be set at every
-    /// start, as long as the list names all members.
+    /// start, as long as the list names all members. A list of another length is an error, unless
+    /// the data directory belongs to a cluster.
     pub const fn bootstrap(mut self, bootstrap: bool) -> Self {
         self.options.bootstrap = bootstrap;
         self

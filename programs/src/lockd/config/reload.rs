@@ -9,7 +9,7 @@ use super::file::ConfigFile;
 use super::parse;
 use crate::lockd::args::Cli;
 use crate::lockd::logs;
-use crate::lockd::reload::{RELOADS, hang_ups};
+use crate::lockd::reload::{NEXT_START, RELOADS, hang_ups};
 use crate::usage::summary;
 
 /// The option that applies at once.
@@ -39,7 +39,8 @@ async fn reload_on(started: Option<(&ConfigFile, Signal)>) {
             Ok(now) => now,
             Err(error) => {
                 RELOADS.add("refused");
-                tracing::error!("the configuration was not reloaded: {}", summary(&error));
+                let error = summary(&error);
+                tracing::error!("the configuration was not reloaded: {error}; {NEXT_START}");
                 continue;
             }
         };

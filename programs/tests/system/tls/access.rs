@@ -233,7 +233,7 @@ async fn a_policy_is_replaced_while_clients_are_connected() {
         }
     };
 
-    reload("[role.", "stay as they were").await;
+    reload("[role.", "the next start will fail").await;
     assert_eq!(clerk.lock("billing/b").await, Ok(true));
 
     reload(&POLICY.replace("billing/*", "other/*"), "have changed").await;

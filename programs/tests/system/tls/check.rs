@@ -71,3 +71,16 @@ async fn a_certificate_that_nobody_would_accept_is_refused() {
     let (code, said) = check(&pair, &pair.ca.server(HOSTS[1]), &[]);
     assert!(code == Some(2) && said.contains(HOSTS[0]), "{said}");
 }
+
+#[tokio::test]
+async fn an_admin_address_of_another_host_is_refused() {
+    let pair = Pair::new();
+    let identity = pair.ca.server(HOSTS[0]);
+    let (code, said) = check(&pair, &identity, &["--admin=192.0.2.1:5180"]);
+    assert_eq!(code, Some(2), "{said}");
+    assert!(
+        said.contains("--admin: cannot listen on 192.0.2.1"),
+        "{said}"
+    );
+    assert_eq!(check(&pair, &identity, &["--admin=0.0.0.0:0"]).0, Some(0));
+}

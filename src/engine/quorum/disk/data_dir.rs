@@ -11,12 +11,10 @@ use bytes::Bytes;
 use rustix::fs::{Access, access};
 use rustix::process::geteuid;
 
-use super::identity::IDENTITY;
+use super::check::check_files;
+use super::names::{LOCK, NEW_IDENTITY, is_own};
 use super::system::{SystemDisk, sync_directory};
 use super::{Disk, DiskError, DiskId, Format, Identity};
-
-/// The locked file, which names the process that has the lock.
-const LOCK: &str = "lock";
 
 /// Prefixes of the entries that file systems and storage servers create. Other hidden files suggest
 /// somebody's home directory.
@@ -50,13 +48,13 @@ impl DataDir {
     /// # Errors
     ///
     /// [`DiskError`] if it cannot be made private, another process uses it, a newer version
-    /// wrote it, or it has files that are not of a server.
+    /// wrote it, or it has no identity, but files that are not of a server.
     pub(crate) fn open(path: &Path) -> Result<(Self, Identity), DiskError> {
         make(path)?;
         // The contents are checked first, so that the permissions of another program's directory
         // are never changed.
         let is_new = identity(path)?.is_none();
-        if must_restrict(path)? {
+        if must_restrict(path, is_new)? {
             fs::set_permissions(path, Permissions::from_mode(0o700))
                 .map_err(DiskError::io("restrict the permissions of", path))?;
             tracing::info!("changed the permissions of {} to 0700", path.display());
@@ -65,10 +63,19 @@ impl DataDir {
         if is_new {
             Identity::draw().write(&*disk)?;
         }
+        let mut foreign = disk.list()?;
+        foreign.retain(|name| is_foreign(name));
+        if !foreign.is_empty() {
+            foreign.sort();
+            tracing::warn!(
+                "ignoring files in the data directory {} that are not the server's: {foreign:?}",
+                path.display()
+            );
+        }
         Self::on(disk)
     }
 
-    /// Checks the directory as [`open`](Self::open) does, and changes nothing. Returns none if it
+    /// Checks the directory and its files as a start does, and changes nothing. Returns none if it
     /// is new. Another process may use it.
     pub(crate) fn check(path: &Path) -> Result<Option<Identity>, DiskError> {
         let existing = path.ancestors().find(|path| path.exists());
@@ -79,7 +86,11 @@ impl DataDir {
             return Ok(None);
         }
         let identity = identity(path)?;
-        must_restrict(path)?;
+        must_restrict(path, identity.is_none())?;
+        if let Some(identity) = &identity {
+            let disk: Arc<dyn Disk> = Arc::new(SystemDisk::new(path, None));
+            check_files(&disk, identity)?;
+        }
         Ok(identity)
     }
 
@@ -128,43 +139,39 @@ fn make(path: &Path) -> Result<(), DiskError> {
 
 /// Whether other users have access. It is an error if the directory is not this server's to
 /// change, or if anyone could have replaced its files.
-fn must_restrict(path: &Path) -> Result<bool, DiskError> {
+fn must_restrict(path: &Path, is_new: bool) -> Result<bool, DiskError> {
     let metadata = fs::metadata(path).map_err(DiskError::io("read", path))?;
     let is_open = metadata.mode() & 0o077 != 0;
     let is_world_writable = metadata.mode() & 0o002 != 0;
     if is_open && (is_world_writable || metadata.uid() != geteuid().as_raw()) {
-        return Err(DiskError::Exposed {
-            path: path.to_owned(),
-        });
+        let path = path.to_owned();
+        return Err(DiskError::Exposed { path, is_new });
     }
     Ok(is_open)
 }
 
 /// Reads the identity of a directory; `None` if the directory is new.
+///
+/// A new directory must be empty, because it may be another program's. Only a crash can have left a
+/// lock and half an identity there.
 fn identity(path: &Path) -> Result<Option<Identity>, DiskError> {
-    let read = || Identity::read(&SystemDisk::new(path, None));
-    (!check_names(path)?).then(read).transpose()
+    let disk = SystemDisk::new(path, None);
+    let names = disk.list()?;
+    let is_data = |name: &String| is_own(name) && name != LOCK && name != NEW_IDENTITY;
+    if names.iter().any(is_data) {
+        return Identity::read(&disk).map(Some);
+    }
+    match names.iter().find(|name| is_foreign(name)) {
+        Some(name) => Err(DiskError::Foreign {
+            path: path.join(name),
+        }),
+        None => Ok(None),
+    }
 }
 
-/// Returns whether the directory is new. A crash can have left a lock and half an identity there.
-fn check_names(path: &Path) -> Result<bool, DiskError> {
-    let mut is_new = true;
-    for name in SystemDisk::new(path, None).list()? {
-        if STORAGE_ENTRIES.iter().any(|it| name.starts_with(it)) {
-            continue;
-        }
-        let is_begun = name == LOCK || name == "identity.new";
-        let is_ours = ["log", "snapshot"]
-            .iter()
-            .any(|kind| name.starts_with(kind));
-        if !is_begun && !is_ours && name != IDENTITY {
-            return Err(DiskError::Foreign {
-                path: path.join(name),
-            });
-        }
-        is_new &= is_begun;
-    }
-    Ok(is_new)
+/// Whether neither a server nor its storage has created the entry.
+fn is_foreign(name: &str) -> bool {
+    !is_own(name) && !STORAGE_ENTRIES.iter().any(|it| name.starts_with(it))
 }
 
 fn lock(directory: &Path) -> Result<File, DiskError> {

@@ -6,12 +6,14 @@ use std::sync::Arc;
 
 use rustix::io::Errno;
 
+use super::names::is_own;
+
 /// Why the data directory cannot be used. None of these errors passes by itself, so the server must
 /// stop.
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum DiskError {
     /// The system returned an error. Data that was being written may be there or not.
-    #[error("cannot {action} {}: {source}{}", .path.display(), advice(.source))]
+    #[error("cannot {action} {}: {source}{}", .path.display(), advice(.path, .source))]
     Io {
         action: &'static str,
         path: PathBuf,
@@ -28,12 +30,8 @@ pub(crate) enum DiskError {
     #[error("{} is missing; put it back, or {REPLACE}", .path.display())]
     Missing { path: PathBuf },
     /// Other users can reach the directory.
-    #[error(
-        "other users have access to {0}; use a subdirectory of it, or if only this server uses \
-         it, run `chmod 700 {0}`",
-        .path.display()
-    )]
-    Exposed { path: PathBuf },
+    #[error("other users have access to {}; {}", .path.display(), restriction(.path, *.is_new))]
+    Exposed { path: PathBuf, is_new: bool },
     /// Another server runs in the directory.
     #[error(
         "{} is in use by {}; stop it, or give this server another directory",
@@ -48,9 +46,10 @@ pub(crate) enum DiskError {
         .path.display()
     )]
     OtherFormat { path: PathBuf, format: u32 },
-    /// The directory has a file that is not of a server.
+    /// A directory without a member has a file that is not of a server.
     #[error(
-        "unexpected file in the data directory: {}; move it away, or use an empty directory",
+        "unexpected file in the data directory: {}; move it away, or use an empty directory, as \
+         this one holds no member",
         .path.display()
     )]
     Foreign { path: PathBuf },
@@ -71,17 +70,34 @@ impl DiskError {
     }
 }
 
-fn advice(error: &io::Error) -> &'static str {
+/// How to make a directory private. A member that moved to a subdirectory would begin without data.
+fn restriction(path: &Path, is_new: bool) -> String {
+    let path = path.display();
+    if is_new {
+        format!("use a subdirectory of it, or if only this server uses it, run `chmod 700 {path}`")
+    } else {
+        format!("it holds a member: let the server's user own it, and run `chmod 700 {path}`")
+    }
+}
+
+fn advice(path: &Path, error: &io::Error) -> &'static str {
     if error.raw_os_error() == Some(Errno::IO.raw_os_error()) {
         return "; the disk may be failing: check it, then start the server again, or replace the \
                 server";
     }
+    let name = path.file_name().and_then(|name| name.to_str());
     match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
             "; free some space, then start the server again"
         }
+        io::ErrorKind::PermissionDenied if name.is_some_and(is_own) => {
+            "; the server's user must own this file and its directory"
+        }
         io::ErrorKind::PermissionDenied => "; the server's user must own the data directory",
-        io::ErrorKind::ReadOnlyFilesystem => "; mount the file system for writing",
+        io::ErrorKind::ReadOnlyFilesystem => {
+            "; mount the file system for writing, or under systemd, add the data directory to the \
+             unit's `ReadWritePaths=`"
+        }
         _ => "",
     }
 }

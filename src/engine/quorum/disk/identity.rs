@@ -7,7 +7,8 @@ use bytes::Bytes;
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Disk, DiskError, read_range, replace};
+use super::names::{IDENTITY, NEW_IDENTITY};
+use super::{Disk, DiskError, read_range};
 
 /// The format of all files in the directory. A release refuses an unknown one before it writes.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
@@ -21,9 +22,6 @@ pub(crate) enum Format {
 const FORMATS: [u32; 2] = [Format::Original as u32, Format::Versioned as u32];
 
 const TITLE: &str = "lockservice data, format ";
-
-/// The name of the file.
-pub(super) const IDENTITY: &str = "identity";
 
 /// Identifies a disk. It is random, and chosen when the data directory is created, so a server that
 /// lost its disk is recognized.
@@ -70,9 +68,13 @@ impl Identity {
         self.write_as(Format::Original, disk)
     }
 
-    /// Replaces the file, durably.
+    /// Replaces the file, durably: a crash leaves the old one or the new one.
     pub(super) fn write_as(&self, format: Format, disk: &dyn Disk) -> Result<(), DiskError> {
-        replace(disk, IDENTITY, self.encode(format as u32).as_bytes())
+        let file = disk.create(NEW_IDENTITY, 0)?;
+        file.write_at(self.encode(format as u32).as_bytes(), 0)?;
+        file.sync()?;
+        disk.rename(NEW_IDENTITY, IDENTITY)?;
+        disk.sync()
     }
 
     fn encode(&self, format: u32) -> String {

@@ -14,16 +14,11 @@ use std::time::{Duration, SystemTime};
 use bytes::{Buf as _, BufMut as _, Bytes};
 
 use super::frame::{self, HEADER_BYTES, Header, Mark};
+use super::names::{is_new_snapshot, new_snapshot_name, snapshot_name, snapshot_position};
 use super::{Disk, DiskError, DiskFile, LogPosition, read_range};
 
 /// The bytes to write between syncs: 4 MiB. One large sync at the end would delay those of the log.
 const SYNC_BYTES: u64 = 4 << 20;
-
-/// The prefix of the names of snapshots.
-const FINISHED: &str = "snapshot-";
-
-/// The prefix of the names of snapshots that are being written.
-const UNFINISHED: &str = "snapshot.new-";
 
 /// Snapshots need no seed, because nothing searches them for headers.
 const SEED: u64 = 0;
@@ -55,22 +50,29 @@ impl Store {
 }
 
 impl SnapshotStore {
-    /// Finds the newest snapshot, and removes all other files of snapshots.
+    /// Opens the newest snapshot, and then removes all other files of snapshots.
     ///
     /// # Errors
     ///
     /// [`DiskError`] if the beginning of the newest snapshot is damaged. [`SnapshotFile::chunks`]
     /// checks the rest.
     pub(crate) fn open(disk: Arc<dyn Disk>) -> Result<Self, DiskError> {
-        let all = disk.list()?;
-        let named = |start| all.iter().filter(move |name| name.starts_with(start));
-        let newest = named(FINISHED).max().cloned(); // The names sort by log position.
-        let older = named(FINISHED).filter(|name| Some(*name) != newest.as_ref());
-        for name in older.chain(named(UNFINISHED)) {
-            disk.remove(name)?;
+        let names = disk.list()?;
+        let current = open_newest(&disk, &names)?;
+        let newest = names
+            .iter()
+            .filter_map(|name| snapshot_position(name))
+            .max();
+        let is_older = |name| snapshot_position(name).is_some_and(|at| Some(at) < newest);
+        if names.iter().any(|name| is_older(name)) {
+            // The last run has ended in `publish`, perhaps before the new name was durable.
+            disk.sync()?;
         }
-        let open = |name: String| SnapshotFile::open(&disk, &name);
-        let current = newest.map(open).transpose()?;
+        for name in &names {
+            if is_older(name) || is_new_snapshot(name) {
+                disk.remove(name)?;
+            }
+        }
         let state = State { current, begun: 0 };
         Ok(Self(Arc::new(Store {
             disk,
@@ -98,7 +100,7 @@ impl SnapshotStore {
     ) -> Result<SnapshotWriter, DiskError> {
         let mut state = self.0.state();
         state.begun += 1;
-        let name = format!("{UNFINISHED}{}", state.begun);
+        let name = new_snapshot_name(state.begun);
         drop(state);
         let mut first = Vec::with_capacity(16 + header.len());
         first.put_u64_le(at.term);
@@ -129,18 +131,24 @@ impl SnapshotStore {
         let Some(temporary) = file.0.temporary.name().take() else {
             return Ok(());
         };
-        store.disk.rename(&temporary, &name_of(file.at()))?;
+        store.disk.rename(&temporary, &snapshot_name(file.at()))?;
         store.disk.sync()?;
         let replaced = store.state().current.replace(file.clone());
         if let Some(replaced) = replaced.filter(|it| it.at() != file.at()) {
-            store.disk.remove(&name_of(replaced.at()))?;
+            store.disk.remove(&snapshot_name(replaced.at()))?;
         }
         Ok(())
     }
 }
 
-fn name_of(at: LogPosition) -> String {
-    format!("{FINISHED}{:020}-{:020}", at.term, at.index)
+/// Opens the newest of the snapshots that `names` has, if it has any.
+pub(super) fn open_newest(
+    disk: &Arc<dyn Disk>,
+    names: &[String],
+) -> Result<Option<SnapshotFile>, DiskError> {
+    let positions = names.iter().filter_map(|name| snapshot_position(name));
+    let open = |at| SnapshotFile::open(disk, &snapshot_name(at));
+    positions.max().map(open).transpose()
 }
 
 /// Removes the file of a snapshot that is dropped before it is published.

@@ -7,11 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use super::names::SPARE;
 use super::spare::Spare;
 use super::{Disk, DiskError, DiskFile};
-
-/// The name of the preallocated file that becomes the next segment of the log.
-const SPARE: &str = "log.spare";
 
 /// A directory of the operating system.
 #[derive(Debug)]

@@ -1,5 +1,6 @@
 //! Tests of what a server keeps on disk.
 
+mod check;
 mod damage;
 mod data_dir;
 mod history;

@@ -13,7 +13,7 @@
 //! of the segment and the end offset of the previous segment. It repeats the vote and the last
 //! purge, so that older segments can be deleted.
 
-mod recovery;
+pub(super) mod recovery;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,6 +23,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::change::Summary;
 use super::frame::{self, HEADER_BYTES, Header, Mark};
+use super::names::{NEW_SEGMENT, segment_name};
 use super::{Change, Disk, DiskError, DiskFile, DiskId, Identity, LogPosition, Recovered};
 
 /// The length of a segment: 4 MiB. With larger ones, more of the log outlives a purge. Smaller ones
@@ -31,17 +32,6 @@ pub(crate) const SEGMENT_BYTES: u64 = 4 << 20;
 
 /// The largest buffer that is kept for the next write: 1 MiB, more than most writes take.
 const KEPT_BUFFER_BYTES: usize = 1 << 20;
-
-/// The name of a segment until its first frame is durable.
-pub(super) const NEW_SEGMENT: &str = "log.new";
-
-pub(super) fn segment_name(number: u64) -> String {
-    format!("log-{number:08}")
-}
-
-pub(super) fn segment_number(name: &str) -> Option<u64> {
-    name.strip_prefix("log-")?.parse().ok()
-}
 
 /// The segment that is being written.
 #[derive(Debug)]
@@ -121,9 +111,8 @@ impl Wal {
         segment_bytes: u64,
     ) -> Result<(Self, Recovered), DiskError> {
         let id = identity.disk;
-        let log = match recovery::recover(&*disk, id)? {
+        let log = match recovery::recover(&*disk, identity)? {
             Some(log) => log,
-            None if identity.cluster.is_some() => return Err(disk.missing(&segment_name(1))),
             None => recovery::Log::new(first_segment(&*disk, id, segment_bytes)?),
         };
         if log.recovered.purged > snapshot {

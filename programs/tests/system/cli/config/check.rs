@@ -25,6 +25,7 @@ async fn a_good_server_is_checked_together_with_the_other_one() {
 #[tokio::test]
 async fn a_server_that_could_not_start_is_refused() {
     let place = TestDir::new("role = 'primary'\nmax-locks = 0");
+    fs::create_dir(place.path("empty")).expect("a directory");
     fs::write(place.path("access.toml"), "[[identity]]").expect("a file");
     for (line, expected) in [
         (
@@ -68,10 +69,48 @@ async fn a_server_that_could_not_start_is_refused() {
             "check member --data-dir new --listen 0.0.0.0:5100",
             "name one with --advertise",
         ),
+        (
+            "check member --data-dir empty --audit ./empty/audit.log",
+            "audit.log is in the data directory",
+        ),
+        (
+            "check member --data-dir empty --history-log empty/grants",
+            "grants is in the data directory",
+        ),
+        (
+            "check member --data-dir empty --listen unix:empty/socket",
+            "socket is in the data directory",
+        ),
+        (
+            "check primary --listen 127.0.0.1:5100 --admin localhost:5100",
+            "the server at 127.0.0.1:5100 and --admin at localhost:5100 would take the same",
+        ),
+        (
+            "check primary --admin 127.0.0.1:5100 --http 127.0.0.1:5100",
+            "would take the same address",
+        ),
+        ("check primary --http unix:a", "would take the same address"),
     ] {
         let (code, out, said) = place.ends(&line.split(' ').collect::<Vec<_>>()).await;
         assert_eq!((code, &*out), (Some(2), ""), "{line}: {said}");
         assert!(said.contains(expected), "{line}: {said}");
+    }
+}
+
+#[tokio::test]
+async fn listeners_may_share_port_0_and_one_port_on_different_addresses() {
+    let place = TestDir::new("");
+    let mut lines = vec!["--listen=127.0.0.1:0 --admin=127.0.0.1:0 --http=127.0.0.1:0"];
+    if cfg!(target_os = "linux") {
+        lines.push("--listen=127.0.0.1:5100 --admin=127.0.0.2:5100 --http=127.0.0.1:5101");
+    }
+    for line in lines {
+        let args: Vec<_> = ["check", "primary"]
+            .into_iter()
+            .chain(line.split(' '))
+            .collect();
+        let (code, _, said) = place.ends(&args).await;
+        assert_eq!(code, Some(0), "{line}: {said}");
     }
 }
 
@@ -87,6 +126,19 @@ async fn a_check_changes_no_data_directory_and_works_while_it_is_in_use() {
     log_until(&mut member, "listens on").await;
     let (code, out, said) = place.ends(&check).await;
     assert_eq!(code, Some(0), "{out}{said}");
+
+    let logging = [&check[..], &["--audit=data/audit.log"]].concat();
+    assert_eq!(place.ends(&logging).await.0, Some(0), "it is not new");
+
+    let segment = place.path("data/log-00000001");
+    let aside = place.path("segment");
+    fs::rename(&segment, &aside).expect("it is there");
+    fs::create_dir(&segment).expect("what not even root can read");
+    let (code, _, said) = place.ends(&check).await;
+    let is_named = said.contains("cannot open data/log-00000001");
+    assert!(code == Some(2) && is_named, "{said}");
+    fs::remove_dir(&segment).expect("it is empty");
+    fs::rename(&aside, &segment).expect("it is there");
 
     let identity = place.path("data/identity");
     let text = fs::read_to_string(&identity).expect("a file");

@@ -53,6 +53,32 @@ async fn bootstrap_needs_all_servers_and_wiped_ones_form_no_second_cluster() {
 }
 
 #[tokio::test]
+async fn a_list_of_two_or_four_starts_a_member_and_no_new_server() {
+    let mut cluster = Cluster::begun().await;
+    cluster.lockc(&["lock", "a"]).assert().code(0);
+    cluster.kill_all();
+    for (member, listed) in [(0, &[0, 1][..]), (1, &[0, 1, 2, 3]), (2, &[0, 1, 2])] {
+        bootstrap(&mut cluster, member, listed).await;
+    }
+    cluster.wait_until_whole();
+    cluster.lockc(&["lock", "a"]).assert().code(1);
+
+    let servers = format!("--servers={}", cluster.servers_of(&[0, 1, 2, 3]));
+    let run = async |command: &[&str], member| {
+        let data = format!("--data-dir={}", cluster.data_dir(member).display());
+        let listen = format!("--listen={}", cluster.address(member));
+        let lockd = Launch::lockd(command).args(["--bootstrap", &servers, &data, &listen]);
+        lockd.run(cluster.path()).await
+    };
+    assert_eq!(run(&["check", "member"], 0).await.0, Some(0));
+    // The second round finds an identity, which belongs to no cluster.
+    for command in [&["check", "member"][..], &["member"]].repeat(2) {
+        let (code, said) = run(command, 3).await;
+        assert!(code == Some(2) && said.contains("found 4"), "{said}");
+    }
+}
+
+#[tokio::test]
 async fn concurrent_inits_with_differently_ordered_lists_form_one_cluster() {
     let mut cluster = Cluster::new();
     cluster.start_all().await;

@@ -15,14 +15,13 @@ use crate::support::missing_namespaces;
 /// What can happen to the data of a server that does not run, and what the server says then.
 type Harm = (fn(&Path), &'static str);
 
-const HARMS: [Harm; 7] = [
+const HARMS: [Harm; 6] = [
     (writable, "run `chmod 700 "),
     (older, "has format 1, which this version cannot read"),
     (newer, "start it with the `lockd` that wrote it"),
     (flipped, "log-00000001 is damaged at byte "),
     (without_log, "log-00000001 is missing"),
     (without_identity, "identity is missing"),
-    (shared, "notes.txt; move it away"),
 ];
 
 fn writable(data: &Path) {
@@ -58,12 +57,6 @@ fn without_log(data: &Path) {
 
 fn without_identity(data: &Path) {
     fs::remove_file(data.join("identity")).expect("it is there");
-}
-
-fn shared(data: &Path) {
-    // The error must name the foreign file, and not advise restricting a directory that others use.
-    writable(data);
-    fs::write(data.join("notes.txt"), "").expect("it is written");
 }
 
 /// Zeroes the end of the last write to the log, as a crash can.
@@ -125,6 +118,29 @@ async fn data_that_cannot_be_used_is_refused_by_name_and_nothing_is_lost() {
     cluster.start_all().await;
     assert_eq!(clerk.lock("a").await, Ok(false));
     cluster.wait_until_whole();
+}
+
+#[tokio::test]
+async fn members_start_beside_an_operators_files_and_leave_them_alone() {
+    const FILES: [&str; 3] = [".bash_history", "log-1", "snapshot-backup.tgz"];
+    let mut cluster = Cluster::begun().await;
+    cluster.lockc(&["lock", "a"]).assert().code(0);
+    cluster.kill_all();
+    let directories = [0, 1, 2].map(|member| cluster.data_dir(member));
+    let files = directories
+        .iter()
+        .flat_map(|it| FILES.map(|name| it.join(name)));
+    for file in files.clone() {
+        fs::write(file, "mine").expect("it is written");
+    }
+    cluster.start_all().await;
+    cluster.wait_until_whole();
+    cluster.lockc(&["lock", "a"]).assert().code(1);
+    for file in files {
+        assert_eq!(fs::read_to_string(file).expect("it is there"), "mine");
+    }
+    let warning = format!("that are not the server's: {FILES:?}");
+    assert!(cluster.log(0).contains(&warning), "{}", cluster.log(0));
 }
 
 #[tokio::test]

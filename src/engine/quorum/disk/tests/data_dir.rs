@@ -1,6 +1,7 @@
 //! Tests of the data directory: exclusive use, formats and unexpected files.
 
 use std::fs::{self, Permissions};
+use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -124,16 +125,41 @@ fn an_own_directory_is_closed_to_others_unless_anyone_can_write_to_it() {
 }
 
 #[test]
-fn a_directory_with_other_files_is_refused_and_left_alone() {
+fn a_new_directory_with_other_files_is_refused_and_left_alone() {
     let (directory, _) = place();
     let path = directory.path().to_owned();
     fs::set_permissions(&path, Permissions::from_mode(0o700)).expect("it is ours");
     fs::create_dir(path.join("lost+found")).expect("a directory");
-    drop(DataDir::open(&path).expect("a file system of its own has that"));
-    fs::remove_file(path.join("lock")).expect("it exists");
-    fs::write(path.join("thesis.txt"), "").expect("a file");
-    assert!(error(&path).contains("thesis.txt; move it away"));
-    assert!(!path.join("lock").exists());
+    for name in ["thesis.txt", "logbook", "snapshot-backup.tgz"] {
+        fs::write(path.join(name), "").expect("a file");
+        assert!(error(&path).contains(&format!("{name}; move it away")));
+        assert!(!path.join("lock").exists());
+        fs::remove_file(path.join(name)).expect("it exists");
+    }
+    DataDir::open(&path).expect("a file system of its own has that");
+}
+
+#[test]
+fn no_error_sends_a_member_to_an_empty_directory() {
+    let (_directory, path) = place();
+    let (data, identity) = DataDir::open(&path).expect("it is made");
+    Wal::open(data.disk(), &identity, None, SEGMENT_BYTES).expect("a new log");
+    drop(data);
+    fs::write(path.join("notes.txt"), "").expect("a file");
+    fs::set_permissions(&path, Permissions::from_mode(0o777)).expect("it is ours");
+    assert!(!error(&path).contains("subdirectory"), "{}", error(&path));
+    fs::remove_file(path.join("identity")).expect("it exists");
+    assert!(error(&path).contains("identity is missing"));
+}
+
+#[test]
+fn a_file_that_the_server_may_not_open_is_named_as_the_one_to_own() {
+    let denied = |path: &str| {
+        let error = DiskError::io("open", Path::new(path));
+        error(io::ErrorKind::PermissionDenied.into()).to_string()
+    };
+    assert!(denied("data/log-00000001").contains("must own this file"));
+    assert!(denied("data").contains("must own the data directory"));
 }
 
 #[test]

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use super::super::names::snapshot_name;
 use super::super::simulated::{Fault, Names, SimulatedDisk};
-use super::super::{DiskError, LogPosition, SnapshotFile, SnapshotStore};
+use super::super::{Disk as _, DiskError, LogPosition, SnapshotFile, SnapshotStore};
 
 const fn at(index: u64) -> LogPosition {
     LogPosition { term: 1, index }
@@ -137,4 +138,51 @@ fn a_damaged_snapshot_is_refused() {
         "all but the gaps between frames"
     );
     assert!((0..length).all(|end| is_refused(&|it| it.truncate(end))));
+}
+
+#[test]
+fn files_with_similar_names_are_neither_opened_nor_removed() {
+    let disk = written();
+    let own = disk.names().remove(0);
+    let similar = [
+        "snapshot-backup.tgz".to_owned(),
+        "snapshot-1-9".to_owned(),
+        "snapshot.new-1.bak".to_owned(),
+        "snapshot.new-01".to_owned(),
+        format!("{own}.bak"),
+    ];
+    for name in &similar {
+        disk.create(name, 0).expect("a file");
+    }
+    let store = open(&disk).expect("no damage");
+    assert_eq!(read(&store).expect("no damage"), Some(5));
+    assert_eq!(disk.names().len(), 1 + similar.len());
+}
+
+#[test]
+fn an_older_snapshot_stays_unless_the_newest_opens() {
+    let disk = written();
+    disk.create(&snapshot_name(at(10)), 0).expect("a file");
+    open(&disk).expect_err("it is empty");
+    assert_eq!(disk.names().len(), 2);
+}
+
+#[test]
+fn a_start_after_a_failed_publication_leaves_a_snapshot_after_a_power_cut() {
+    for operation in 1.. {
+        let disk = written();
+        let store = open(&disk).expect("no damage");
+        disk.fail_at(disk.operations() + operation, Fault::Fails);
+        if write(&store, 10).is_ok() {
+            break;
+        }
+        disk.repair();
+        open(&disk).expect("no damage");
+        for names in Names::ALL {
+            let disk = disk.copy();
+            disk.lose_power(&[], names);
+            let store = open(&disk).expect("no damage");
+            assert!(read(&store).expect("no damage").is_some(), "{operation}");
+        }
+    }
 }

@@ -1,12 +1,16 @@
 //! Reads the log when it is opened, and distinguishes damage from a write that a crash cut short.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::mem;
 
 use bytes::Buf as _;
 
-use super::{ClosedSegment, NEW_SEGMENT, Segment, segment_name, segment_number};
+use super::{ClosedSegment, Segment};
 use crate::engine::quorum::disk::frame::{Frames, Mark};
-use crate::engine::quorum::disk::{Disk, DiskError, DiskFile, DiskId, Recovered, read_range};
+use crate::engine::quorum::disk::names::{NEW_SEGMENT, segment_name, segment_number};
+use crate::engine::quorum::disk::{
+    Disk, DiskError, DiskFile, DiskId, Identity, Recovered, read_range,
+};
 
 /// A log that was read, or is new.
 #[derive(Debug)]
@@ -31,43 +35,30 @@ impl Log {
 }
 
 /// Reads the log, if there is one, and makes all of it durable.
-pub(super) fn recover(disk: &dyn Disk, id: DiskId) -> Result<Option<Log>, DiskError> {
-    let names = disk.list()?;
-    if names.iter().any(|name| name == NEW_SEGMENT) {
+pub(super) fn recover(disk: &dyn Disk, identity: &Identity) -> Result<Option<Log>, DiskError> {
+    if disk.list()?.iter().any(|name| name == NEW_SEGMENT) {
         disk.remove(NEW_SEGMENT)?;
     }
-    let numbers = names.iter().filter_map(|name| segment_number(name));
-    let numbers: BTreeSet<u64> = numbers.collect();
-    let (Some(&first), Some(&last)) = (numbers.first(), numbers.last()) else {
+    let mut replay = Replay::default();
+    let Some(log) = replay.log(disk, identity)? else {
         return Ok(None);
     };
-
-    let mut replay = Replay::default();
-    let mut current = replay.segment(disk, id, first, None)?;
-    let mut closed = VecDeque::new();
-    for number in first + 1..=last {
-        if !numbers.contains(&number) {
-            return Err(disk.missing(&segment_name(number)));
-        }
-        let last = replay.recovered.last();
-        let next = replay.segment(disk, id, number, Some(&current))?;
-        closed.push_back(current.close(last));
-        current = next;
-    }
-    if replay.oldest < first {
-        return Err(disk.missing(&segment_name(replay.oldest)));
-    }
-    if replay.is_continued {
-        return Err(disk.missing(&segment_name(last + 1)));
-    }
-    write_again(&*current.file, replay.last_frame, current.end)?;
+    write_again(&*log.current.file, replay.last_frame, log.current.end)?;
     disk.sync()?;
-    Ok(Some(Log {
-        closed,
-        current,
-        oldest: replay.oldest,
-        recovered: replay.recovered,
-    }))
+    Ok(Some(log))
+}
+
+/// Reads the log as [`recover`] does, and changes nothing. Returns only the newest entries.
+pub(in crate::engine::quorum::disk) fn verify(
+    disk: &dyn Disk,
+    identity: &Identity,
+) -> Result<Recovered, DiskError> {
+    let mut replay = Replay {
+        forgets_entries: true,
+        ..Replay::default()
+    };
+    let log = replay.log(disk, identity)?;
+    Ok(log.map(|log| log.recovered).unwrap_or_default())
 }
 
 /// Writes the last frame again, because it may not be durable: the last run can have ended before
@@ -88,9 +79,52 @@ struct Replay {
     last_frame: u64,
     /// Whether a segment follows the last one.
     is_continued: bool,
+    /// Whether to keep only the entries of one segment. A check shares the memory limit of the
+    /// server that it runs beside.
+    forgets_entries: bool,
 }
 
 impl Replay {
+    /// Reads all segments. Only a disk that belongs to no cluster may have none.
+    fn log(&mut self, disk: &dyn Disk, identity: &Identity) -> Result<Option<Log>, DiskError> {
+        let names = disk.list()?;
+        let numbers = names.iter().filter_map(|name| segment_number(name));
+        let numbers: BTreeSet<u64> = numbers.collect();
+        let (Some(&first), Some(&last)) = (numbers.first(), numbers.last()) else {
+            return match identity.cluster {
+                Some(_) => Err(disk.missing(&segment_name(1))),
+                None => Ok(None),
+            };
+        };
+
+        let mut current = self.segment(disk, identity.disk, first, None)?;
+        let mut closed = VecDeque::new();
+        for number in first + 1..=last {
+            if !numbers.contains(&number) {
+                return Err(disk.missing(&segment_name(number)));
+            }
+            let last = self.recovered.last();
+            if self.forgets_entries {
+                self.recovered.entries.clear();
+            }
+            let next = self.segment(disk, identity.disk, number, Some(&current))?;
+            closed.push_back(current.close(last));
+            current = next;
+        }
+        if self.oldest < first {
+            return Err(disk.missing(&segment_name(self.oldest)));
+        }
+        if self.is_continued {
+            return Err(disk.missing(&segment_name(last + 1)));
+        }
+        Ok(Some(Log {
+            closed,
+            current,
+            oldest: self.oldest,
+            recovered: mem::take(&mut self.recovered),
+        }))
+    }
+
     fn segment(
         &mut self,
         disk: &dyn Disk,

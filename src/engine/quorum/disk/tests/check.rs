@@ -1,0 +1,131 @@
+//! Tests of the check that runs beside a server: it agrees with a start, and only reads.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+use super::super::check::check_files;
+use super::super::simulated::SimulatedDisk;
+use super::super::wal::recovery::verify;
+use super::super::{
+    Change, Disk, DiskError, DiskFile, DiskId, Identity, LogPosition, SnapshotStore, Wal,
+};
+use super::history::{SEGMENT_BYTES, entry, open, write_all, writes};
+
+const IDENTITY: Identity = Identity {
+    disk: DiskId(7),
+    cluster: None,
+};
+
+fn publish(disk: &SimulatedDisk, at: LogPosition) {
+    let store = SnapshotStore::open(Arc::new(disk.clone())).expect("a store");
+    let file = store.begin(at, b"header").expect("a file").finish();
+    store.publish(&file.expect("written")).expect("renamed");
+}
+
+/// A log of several segments, and the snapshot that its purge relies on.
+fn written() -> SimulatedDisk {
+    let disk = SimulatedDisk::default();
+    publish(&disk, LogPosition { term: 5, index: 40 });
+    assert_eq!(write_all(&disk, &writes()), writes().len());
+    disk
+}
+
+fn check(disk: impl Disk + 'static) -> Result<(), String> {
+    let disk: Arc<dyn Disk> = Arc::new(disk);
+    check_files(&disk, &IDENTITY).map_err(|error| error.to_string())
+}
+
+fn start(disk: SimulatedDisk) -> Result<(), String> {
+    let disk: Arc<dyn Disk> = Arc::new(disk);
+    let opened = SnapshotStore::open(disk.clone()).and_then(|snapshots| {
+        let newest = snapshots.current().map(|it| it.at());
+        Wal::open(disk, &IDENTITY, newest, SEGMENT_BYTES)
+    });
+    opened.map(drop).map_err(|error| error.to_string())
+}
+
+#[test]
+fn a_check_fails_as_a_start_does_if_any_file_is_missing_or_damaged() {
+    let written = written();
+    assert!(written.names().len() > 2);
+    for name in written.names() {
+        let missing = written.copy();
+        missing.remove(&name).expect("it is there");
+        let damaged = written.copy();
+        damaged.tamper(&name, |bytes| bytes[0] ^= 1);
+        for disk in [missing, damaged] {
+            let found = check(disk.clone());
+            assert!(found.is_err(), "{name}");
+            assert_eq!(found, start(disk));
+        }
+    }
+}
+
+#[test]
+fn a_check_changes_nothing_and_a_start_only_its_own_files() {
+    let disk = written();
+    for name in ["log.new", "snapshot.new-1", "log-1", "log-00000099.gz"] {
+        disk.create(name, 0).expect("a file");
+    }
+    let before = disk.operations();
+    assert_eq!(check(disk.clone()), Ok(()));
+    assert_eq!(disk.operations(), before);
+    let files = disk.names().len();
+    assert_eq!(start(disk.clone()), Ok(()));
+    assert_eq!(disk.names().len(), files - 2);
+}
+
+#[test]
+fn a_check_keeps_less_than_the_log_in_memory() {
+    let disk = written();
+    let kept = verify(&disk, &IDENTITY).expect("no damage").entries;
+    let (_, all) = open(&disk).expect("no damage");
+    assert!(kept.len() < all.entries.len());
+}
+
+/// A disk whose server purges its log when somebody else first opens a file.
+#[derive(Debug)]
+struct Purging {
+    disk: SimulatedDisk,
+    server: Mutex<Option<Wal>>,
+}
+
+impl Disk for Purging {
+    fn list(&self) -> Result<Vec<String>, DiskError> {
+        self.disk.list()
+    }
+    fn create(&self, _: &str, _: u64) -> Result<Arc<dyn DiskFile>, DiskError> {
+        unreachable!("a check only reads")
+    }
+    fn open(&self, name: &str) -> Result<Arc<dyn DiskFile>, DiskError> {
+        if let Some(mut wal) = self.server.lock().expect("no panic").take() {
+            let last = entry(5, 48, 600);
+            publish(&self.disk, last.at);
+            let purge = Change::Purge(last.at);
+            wal.write(&[Change::Append(vec![last]), purge])?;
+            wal.tidy()?;
+            assert!(!self.disk.names().iter().any(|it| it == name));
+        }
+        self.disk.open(name)
+    }
+    fn rename(&self, _: &str, _: &str) -> Result<(), DiskError> {
+        unreachable!("a check only reads")
+    }
+    fn remove(&self, _: &str) -> Result<(), DiskError> {
+        unreachable!("a check only reads")
+    }
+    fn sync(&self) -> Result<(), DiskError> {
+        unreachable!("a check only reads")
+    }
+    fn path(&self) -> &Path {
+        self.disk.path()
+    }
+}
+
+#[test]
+fn a_check_tolerates_a_segment_that_is_purged_meanwhile() {
+    let disk = written();
+    let (wal, _) = open(&disk).expect("no damage");
+    let server = Mutex::new(Some(wal));
+    assert_eq!(check(Purging { disk, server }), Ok(()));
+}
