@@ -2,17 +2,13 @@
 //!
 //! Each listener has its own thread and runtime, so that HTTP requests never delay the lock
 //! servers.
-//!
-//! A connection outlives its handshake, so the client's certificate is checked again before each
-//! request, and while it waits.
 
 pub(super) mod answer;
 mod backlog;
+mod connection;
 mod pipelining;
 mod slots;
 
-use std::convert::Infallible;
-use std::error::Error as _;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -20,36 +16,19 @@ use std::sync::mpsc::sync_channel;
 use std::thread;
 use std::time::Duration;
 
-use http_body_util::{BodyExt as _, Limited};
-use hyper::body::{Bytes, Incoming};
-use hyper::header::{self, HeaderValue};
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper::{Request, StatusCode};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper::body::Bytes;
+use hyper::{Request, StatusCode, header};
 use tokio::runtime;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::answer::{Answer, closing};
+use self::answer::Answer;
 use self::backlog::Backlog;
+use self::connection::answer_all;
 pub(super) use self::pipelining::Pipelined;
-use self::pipelining::Turns;
-use self::slots::{Slot, Slots};
+use self::slots::Slots;
 use super::tls::OpenError;
 use crate::exit::Exit;
-use lockservice::transport::{Addr, ClientCertificate, Listener, Network, Stream};
-
-/// How long a request may take to arrive. Also how long a connection may be idle.
-const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The most bytes of a body: a lock name and a value, if each of their bytes is escaped.
-const MAX_BODY_BYTES: usize = 8 * 1024;
-
-/// How long a body may take to arrive.
-const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// How long a connection may last, so that its client meets a replaced certificate soon.
-const CONNECTION_TIMEOUT: Duration = Duration::from_mins(1);
+use lockservice::transport::{Addr, Listener, Network, Stream};
 
 /// How long connections wait for the servers to start. After that, clients are answered, and learn
 /// that the servers hang.
@@ -193,59 +172,6 @@ async fn serve<S: Site>(mut listener: Listener, site: Arc<S>) {
     }
 }
 
-/// Answers the requests of a connection until it ends.
-async fn answer_all<S: Site>(stream: Stream, who: String, since: Instant, site: &S, slot: &Slot) {
-    let Some(connection) = &site.connect(&stream, who, since) else {
-        return;
-    };
-    let certificate = &ClientCertificate::of(&stream);
-    let turns = &Turns::default();
-    let answer = |request: Request<Incoming>| async move {
-        let (mut head, body) = request.into_parts();
-        if turns.is_pipelined() {
-            head.extensions.insert(Pipelined);
-        }
-        let request = Request::from_parts(head, read(body).await);
-        let answer = harden(tokio::select! {
-            biased;
-            () = certificate.invalidated() => {
-                tracing::info!("closed an HTTP connection: {INVALID_CERTIFICATE}");
-                closing(S::refuse_certificate())
-            }
-            answer = slot.busy(site.answer(connection, request)) => answer,
-        });
-        Ok::<_, Infallible>(if slot.is_wanted() {
-            closing(answer)
-        } else {
-            answer
-        })
-    };
-    let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new())
-        .header_read_timeout(HEADER_TIMEOUT);
-    let serving = http.serve_connection(TokioIo::new(turns.watch(stream)), service_fn(answer));
-    let mut serving = std::pin::pin!(serving);
-    match timeout(CONNECTION_TIMEOUT, &mut serving).await {
-        Ok(Ok(())) => {}
-        Ok(Err(error)) => {
-            if let Some(cause) = error.source().and_then(|it| it.downcast_ref::<io::Error>()) {
-                S::failed(connection, io::Error::new(cause.kind(), cause.to_string()));
-            }
-        }
-        Err(_) => {
-            serving.as_mut().graceful_shutdown();
-            let _ = timeout(S::LONGEST_ANSWER, serving).await;
-        }
-    }
-}
-
-async fn read(body: Incoming) -> Body {
-    let body = timeout(BODY_TIMEOUT, Limited::new(body, MAX_BODY_BYTES).collect()).await;
-    let unread = |error| format!("cannot read a body of up to {MAX_BODY_BYTES} bytes: {error}");
-    let body = body.map_err(|_| "the body timed out")?;
-    Ok(body.map_err(unread)?.to_bytes())
-}
-
 /// Refuses a request that does not name this machine by its address, or as `localhost`.
 ///
 /// A web page may have a DNS name of its own that resolves to this machine (DNS rebinding). Without
@@ -275,28 +201,11 @@ fn is_this_machine<T>(request: &Request<T>) -> bool {
     name.eq_ignore_ascii_case("localhost") || name.parse::<IpAddr>().is_ok()
 }
 
-/// Tells browsers to run nothing but the page's own files, and to show it in no other page.
-fn harden(mut answer: Answer) -> Answer {
-    const HEADERS: [(header::HeaderName, &str); 4] = [
-        (
-            header::CONTENT_SECURITY_POLICY,
-            "default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
-        ),
-        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-        (header::REFERRER_POLICY, "no-referrer"),
-        (header::CACHE_CONTROL, "no-store"),
-    ];
-    for (name, value) in HEADERS {
-        let value = HeaderValue::from_static(value);
-        answer.headers_mut().insert(name, value);
-    }
-    answer
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
+    use hyper::header::HeaderValue;
     use lockservice::transport::SystemNetwork;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::UnixStream;

@@ -6,6 +6,7 @@ mod examples;
 mod failover;
 mod grants;
 mod jobs;
+mod kept;
 mod nginx;
 mod observe;
 mod openapi;
