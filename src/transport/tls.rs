@@ -10,6 +10,7 @@
 mod access_token;
 mod failure;
 mod files;
+mod http;
 mod incoming;
 mod loaded;
 mod own;

@@ -15,7 +15,6 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::failure::explained;
-use super::loaded::for_http;
 use super::recheck::until_revoked;
 use super::{AccessToken, Tls};
 use crate::transport::read_hook::with_read_hook;
@@ -143,18 +142,17 @@ async fn open(
     let reloads = tls.loaded.subscribe();
     let loaded = tls.loaded();
     let server = loaded.server.as_ref().expect("it listens");
-    let config = if tls.accepts_tokens {
+    let configs = if tls.accepts_tokens {
         &server.lenient
     } else {
         &server.strict
     };
-    let config = if tls.is_http {
-        for_http(config)
+    let accepting = if tls.is_http {
+        helper.spawn(configs.http.clone().accept(stream))
     } else {
-        config.clone()
+        let acceptor = TlsAcceptor::from(configs.native.clone());
+        helper.spawn(acceptor.accept(stream).into_fallible())
     };
-    let accepting = TlsAcceptor::from(config).accept(stream);
-    let accepting = helper.spawn(accepting.into_fallible());
     let mut stream = match AbortOnDropHandle::new(accepting).await? {
         Ok(stream) => stream,
         Err((error, mut refused)) => {
@@ -191,11 +189,13 @@ impl Accepted {
         } else {
             let opened = ready!(self.opening.poll_unpin(cx));
             // The finished future is replaced: it is large, and a flush after a failed handshake
-            // must not poll it again.
-            let kind = opened
-                .as_ref()
-                .map_or_else(io::Error::kind, |_| io::ErrorKind::Other);
-            self.opening = std::future::ready(Err(kind.into())).boxed();
+            // must not poll it again. That flush fails with the same cause, as hyper reports only
+            // the last error.
+            let again = match &opened {
+                Ok(_) => io::ErrorKind::Other.into(),
+                Err(error) => io::Error::new(error.kind(), error.to_string()),
+            };
+            self.opening = std::future::ready(Err(again)).boxed();
             opened?
         };
         Poll::Ready(Ok(Pin::new(self.stream.insert(stream))))

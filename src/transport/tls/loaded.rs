@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 use rustls::client::{ClientConfig, Resumption, WantsClientCert, verify_server_name};
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, ParsedCertificate};
 use rustls::sign::SingleCertAndKey;
 use rustls::version::TLS13;
@@ -15,6 +16,7 @@ use webpki::KeyUsage;
 
 use super::access_token::AccessToken;
 use super::files::{Reader, TlsError, TlsFiles, check_access, invalid};
+use super::http::HttpConfigs;
 use super::own;
 use super::revocation::Revoked;
 use super::verifier::Authorities;
@@ -61,9 +63,9 @@ pub(super) struct Loaded {
 #[derive(Debug)]
 pub(super) struct ServerSide {
     /// For clients with a certificate.
-    pub(super) strict: Arc<ServerConfig>,
+    pub(super) strict: Configs,
     /// For clients that may have an access token instead of a certificate.
-    pub(super) lenient: Arc<ServerConfig>,
+    pub(super) lenient: Configs,
     /// Verifies the certificates of clients.
     clients: Authorities,
     /// The CAs of servers.
@@ -73,6 +75,13 @@ pub(super) struct ServerSide {
     /// When the first certificate of that chain expires, including its CA.
     expires: Option<SystemTime>,
     provider: Arc<CryptoProvider>,
+}
+
+/// The configurations of a server for one kind of client, by the protocol of the port.
+#[derive(Debug)]
+pub(super) struct Configs {
+    pub(super) native: Arc<ServerConfig>,
+    pub(super) http: HttpConfigs,
 }
 
 impl Loaded {
@@ -120,8 +129,8 @@ impl Loaded {
         let in_use = current.and_then(|it| Some(&*it.server.as_ref()?.chain));
         let server = ServerSide {
             expires: own::verify(files, &chain, &peers, &clients, in_use)?,
-            strict: server(&clients, false, key.clone()),
-            lenient: server(&clients, true, key.clone()),
+            strict: configs(&clients, false, &key),
+            lenient: configs(&clients, true, &key),
             clients,
             peers: peers.roots.clone(),
             chain,
@@ -171,41 +180,37 @@ fn authorities(
     Ok((clients, peers))
 }
 
+fn configs(clients: &Authorities, accepts_tokens: bool, key: &Arc<SingleCertAndKey>) -> Configs {
+    let verifier = clients.client_verifier(accepts_tokens);
+    let native = server(provider(), verifier.clone(), key.clone());
+    let without_p384 = server(provider_without_p384(), verifier, key.clone());
+    Configs {
+        http: HttpConfigs::new(native.clone(), without_p384),
+        native: Arc::new(native),
+    }
+}
+
 fn server(
-    clients: &Authorities,
-    accepts_tokens: bool,
+    provider: CryptoProvider,
+    verifier: Arc<dyn ClientCertVerifier>,
     key: Arc<SingleCertAndKey>,
-) -> Arc<ServerConfig> {
-    let mut server = ServerConfig::builder_with_provider(clients.provider.clone())
+) -> ServerConfig {
+    let mut server = ServerConfig::builder_with_provider(Arc::new(provider))
         .with_protocol_versions(&[&TLS13])
         .expect("ring has cipher suites for TLS 1.3")
-        .with_client_cert_verifier(clients.client_verifier(accepts_tokens))
+        .with_client_cert_verifier(verifier)
         .with_cert_resolver(key);
     server.alpn_protocols = vec![ALPN.to_vec()];
     // Session resumption is off, because a resumed session would keep a certificate that is not
     // valid any more.
     server.session_storage = Arc::new(NoServerSessionStorage {});
     server.send_tls13_tickets = 0;
-    Arc::new(server)
-}
-
-/// The same configuration for clients that speak HTTP.
-pub(super) fn for_http(server: &ServerConfig) -> Arc<ServerConfig> {
-    let mut server = server.clone();
-    server.alpn_protocols = vec![b"http/1.1".to_vec()];
-    Arc::new(server)
+    server
 }
 
 /// Begins the configuration of a client that trusts these CAs.
 fn client(servers: &Authorities) -> ConfigBuilder<ClientConfig, WantsClientCert> {
-    // The client does not offer P-384. A server picks that group whenever it is offered, and in
-    // ring it takes longer than all the rest of the handshake, which is too slow when a whole fleet
-    // reconnects.
-    let provider = CryptoProvider {
-        kx_groups: vec![ring::kx_group::X25519, ring::kx_group::SECP256R1],
-        ..provider()
-    };
-    ClientConfig::builder_with_provider(Arc::new(provider))
+    ClientConfig::builder_with_provider(Arc::new(provider_without_p384()))
         .with_protocol_versions(&[&TLS13])
         .expect("ring has cipher suites for TLS 1.3")
         .dangerous() // The custom verifier runs the standard verifier first.
@@ -271,4 +276,13 @@ fn time_until(end: SystemTime) -> Duration {
 )]
 fn provider() -> CryptoProvider {
     ring::default_provider()
+}
+
+/// A server picks P-384 whenever both sides have it. In ring, that group takes longer than all the
+/// rest of the handshake, which is too slow when a whole fleet reconnects.
+fn provider_without_p384() -> CryptoProvider {
+    CryptoProvider {
+        kx_groups: vec![ring::kx_group::X25519, ring::kx_group::SECP256R1],
+        ..provider()
+    }
 }

@@ -6,9 +6,14 @@ use std::process::Command;
 
 use lockservice::testkit::Reserved;
 use lockservice_test_support::skip::skip;
+use rustls::HandshakeKind;
+use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 
 use super::certificates::Identity;
 use super::pair::{HOSTS, Pair};
+use super::raw::{Oddity, client, greet, offering};
 use crate::support::succeeds;
 
 const POLICY: &str = r#"
@@ -117,4 +122,60 @@ async fn the_examples_use_the_certificates_of_lockc_or_name_what_fails() {
         assert!(!is_success && said.contains("LOCK_TLS_CA"), "{said}");
     };
     tokio::join!(case("sh lock.sh a true"), case("python3 lock.py"));
+}
+
+/// Starts a server, and returns its port for HTTP.
+async fn serve_http(pair: &mut Pair) -> Reserved {
+    let port = Reserved::tcp().expect("a free port");
+    let identity = pair.ca.server(HOSTS[0]);
+    let http = format!("--http={}", port.addr());
+    pair.start(0, &identity, &["--alone", &http]).await;
+    pair.logs(0, "over HTTP at").await;
+    port
+}
+
+#[tokio::test]
+async fn a_client_gets_its_first_choice_of_a_group_without_a_second_hello() {
+    let mut pair = Pair::new();
+    let port = serve_http(&mut pair).await;
+    let app = pair.ca.client("app");
+    for groups in [
+        &[X25519, SECP256R1, SECP384R1][..],
+        &[SECP256R1, SECP384R1],
+        &[SECP384R1, X25519],
+        &[SECP384R1],
+    ] {
+        let stream = TcpStream::connect(port.addr().to_string()).await;
+        let name = HOSTS[0].try_into().expect("an address");
+        let connecting = offering(groups, &app, Oddity::Http).connect(name, stream.expect("open"));
+        let stream = connecting.await.expect("a handshake");
+        let (_, tls) = stream.get_ref();
+        let group = tls.negotiated_key_exchange_group().map(|it| it.name());
+        assert_eq!(group, Some(groups[0].name()));
+        assert_eq!(tls.handshake_kind(), Some(HandshakeKind::Full));
+    }
+}
+
+#[tokio::test]
+async fn a_bad_hello_gets_an_alert_and_its_cause_is_logged() {
+    let mut pair = Pair::new();
+    let address = serve_http(&mut pair).await.addr().to_string();
+    let app = pair.ca.client("app");
+    for (oddity, cause) in [
+        (Oddity::OldVersion, "the peer does not support TLS 1.3"),
+        (Oddity::OtherProtocol, "the peer requested another protocol"),
+    ] {
+        let error = greet(&client(&app, oddity), &address).await;
+        let error = error.expect_err("it is refused").to_string();
+        assert!(error.contains("received fatal alert"), "{error}");
+        pair.logs(0, cause).await;
+    }
+    let mut stream = TcpStream::connect(&address).await.expect("it listens");
+    stream
+        .write_all(b"\x16 is no hello")
+        .await
+        .expect("it reads");
+    assert_eq!(stream.read_u8().await.expect("an alert"), 0x15);
+    drop(stream);
+    pair.logs(0, "the peer does not use TLS").await;
 }

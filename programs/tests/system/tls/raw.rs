@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use rustls::client::Resumption;
-use rustls::crypto::ring;
+use rustls::crypto::{SupportedKxGroup, ring};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::version::{TLS12, TLS13};
@@ -31,16 +31,26 @@ pub(crate) enum Oddity {
 
 /// A client with one oddity.
 pub(crate) fn client(identity: &Identity, oddity: Oddity) -> TlsConnector {
+    offering(ring::ALL_KX_GROUPS, identity, oddity)
+}
+
+/// The same with these groups for the key exchange. It sends a key share for the first.
+pub(crate) fn offering(
+    groups: &[&'static dyn SupportedKxGroup],
+    identity: &Identity,
+    oddity: Oddity,
+) -> TlsConnector {
     let versions: &[&SupportedProtocolVersion] = match oddity {
         Oddity::OldVersion => &[&TLS12],
         _ => &[&TLS13],
     };
     #[expect(deprecated, reason = "the library uses the same")]
-    let provider = Arc::new(ring::default_provider());
+    let mut provider = ring::default_provider();
+    provider.kx_groups = groups.to_vec();
     let mut cas = RootCertStore::empty();
     let ca = CertificateDer::from_pem_slice(&fs::read(&identity.ca).expect("a file"));
     cas.add(ca.expect("a certificate")).expect("a CA");
-    let config = ClientConfig::builder_with_provider(provider)
+    let config = ClientConfig::builder_with_provider(Arc::new(provider))
         .with_protocol_versions(versions)
         .expect("it is known")
         .with_root_certificates(cas);
