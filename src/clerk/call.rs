@@ -166,7 +166,11 @@ impl ServerList {
         event: impl FnOnce() -> F + Send,
     ) -> Result<Result<Answer, AskError>, F::Output> {
         let policy = RetryPolicy::call(self.hedge_delay, limit.deadline);
-        let unanswered = Unanswered::since(limit.now, self);
+        let mut unanswered = Unanswered::since(limit.now, self);
+        // An idle clerk closes a session that has expired. No call follows, so none needs a server.
+        if matches!(request, Request::CloseSession { .. }) {
+            unanswered.disarm();
+        }
         if let Some((_, reply)) = &mut first {
             let late = policy.first_attempt_late(limit.now).min(limit.deadline);
             match timeout_at(late, &mut *reply).await {

@@ -19,6 +19,7 @@ use super::connection::Connection;
 use super::retry_policy::RedialDelays;
 use super::server_list::{HealthChecks, ServerList};
 use super::single_flight::locked;
+use crate::clerk::error::AttemptError;
 use crate::config::{ATTEMPT_TIMEOUT, REDIAL_DELAY_MAX, REDIAL_DELAY_MIN};
 use crate::service::RoleName;
 
@@ -53,7 +54,7 @@ impl<'a> Unanswered<'a> {
         }
     }
 
-    pub(super) fn disarm(mut self) {
+    pub(super) const fn disarm(&mut self) {
         self.servers = None;
     }
 }
@@ -133,7 +134,11 @@ impl ServerList {
             return Health::Unavailable;
         };
         if status.role.leads() {
-            self.prefer(server, &live);
+            let former = self.preferred();
+            if self.prefer(server, &live) && !Arc::ptr_eq(&former, server) {
+                let cause = tracing::field::display(AttemptError::NoAnswer);
+                tracing::info!(from = %former.addr, to = %server.addr, cause, "failed over");
+            }
         }
         if Arc::ptr_eq(server, &self.preferred()) {
             Health::Serving

@@ -1,8 +1,12 @@
 //! What the checks after an unanswered call cost, and when they end. `tests/library/short_calls.rs`
 //! shows what they are for.
 
+use tracing::Level;
+
+use super::logs::Log;
 use super::thundering_herd::with_full_backup;
 use super::*;
+use crate::config::LEASE;
 
 const LIMIT: Duration = Duration::from_millis(100);
 
@@ -150,4 +154,35 @@ async fn the_checks_on_an_idle_runtime_hold_up_no_others() {
     sleep(ATTEMPT_TIMEOUT + LIMIT).await;
     idle.shutdown_background();
     assert_eq!(timeout(LIMIT, clerk.lock("x")).await, Ok(Ok(true)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_clerk_does_not_search_after_its_session_has_expired() {
+    let mut pair = Pair::up().await;
+    let network = Distant::new(&pair.network, |_, _| Duration::ZERO);
+    let clerk = pair.builder().network(network.clone()).connect().await;
+    let clerk = clerk.expect("an answer");
+    let guard = clerk.acquire("x").await.expect("granted");
+    guard.release().await.expect("held");
+    pair.kill().await;
+    sleep(3 * LEASE).await;
+    network.dials().clear();
+    sleep(TIMEOUT / 2).await;
+    // The upkeep of spare connections may dial each server once.
+    let dials = network.dials().len();
+    assert!(dials <= 2, "{dials}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_search_logs_its_failover_once() {
+    let pair = Pair::up().await;
+    let clerk = pair.clerk().await;
+    sleep(LIMIT).await;
+    let (log, _keeps) = Log::keep(Level::INFO);
+    pair.a.on_every_call(Reply::Never);
+    pair.a.set_role(None);
+    give_up_a_call(&clerk).await;
+    sleep(TIMEOUT).await;
+    let expected = "failed over from=memory:a to=memory:b cause=no answer";
+    assert_eq!(log.take(), [expected]);
 }
