@@ -76,6 +76,7 @@ use crate::engine::{Budget, Engine, EngineConfig, PairConfig};
 use crate::metrics::Metrics;
 use crate::rpc::RunId;
 use crate::rpc::serve::AdmissionControl;
+use crate::service::RoleName;
 use crate::throttle::Warnings;
 use crate::transport::{Addr, Listener, Network, Servers, SystemNetwork};
 use crate::types::ServerId;
@@ -418,15 +419,28 @@ impl Server {
     }
 }
 
+/// Says what a stop has cost that ended before the handover and the drain did.
 async fn warn_of_stop_timeout(shared: &Shared) {
     // Only a pair is asked: its driver never blocks, and a cluster has its state on disk.
-    if shared.me.is_some() && shared.engine.status().await.cut_off {
-        tracing::warn!(
+    let status = match shared.me {
+        Some(_) => Some(shared.engine.status().await),
+        None => None,
+    };
+    match status.map(|it| (it.cut_off, it.role, it.locks)) {
+        Some((true, ..)) => tracing::warn!(
             "stopped with calls unanswered while cut off: this server may have had the only copy \
              of the state"
-        );
-    } else {
-        tracing::warn!("stopped with calls unanswered; their clients ask the peer");
+        ),
+        Some((_, RoleName::Standalone, locks @ 1..)) => tracing::warn!(
+            "stopped with the only copy of the state, as the peer is not in sync yet: locks and \
+             records of jobs that end now: {locks}"
+        ),
+        // A joining backup has no state of its own until it has received the join.
+        Some((_, RoleName::Primary, locks @ 1..)) => tracing::warn!(
+            "stopped before the backup had confirmed everything: this server may have had the only \
+             copy of the state; locks and records of jobs that end unless the peer serves: {locks}"
+        ),
+        _ => tracing::warn!("stopped with calls unanswered; their clients ask the peer"),
     }
 }
 

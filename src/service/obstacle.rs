@@ -39,25 +39,31 @@ pub enum Obstacle {
     Removed,
 }
 
+/// Which server of a pair to change. Only one of them can serve while they are not paired.
+const WHICH: &str =
+    "if one of the two serves, change only the other, or the restart ends all locks";
+
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::PeerTimeout { ours, theirs } => write!(
                 f,
                 "the peer timeouts differ, {ours:?} here and {theirs:?} there: \
-                 start both servers with the same --peer-timeout"
+                 both servers need the same --peer-timeout; {WHICH}"
             ),
-            Self::SameServer => f.write_str(
+            Self::SameServer => write!(
+                f,
                 "the process there was started as the same server of the pair as this one: \
-                 start one as `primary` and the other as `backup`",
+                 start one as `primary` and the other as `backup`; {WHICH}"
             ),
             Self::Itself => f.write_str(
                 "the server connected to itself: start one server as `primary` and the other as \
                  `backup`, and let --listen and --peer-addr name the right addresses",
             ),
-            Self::OtherServers => f.write_str(
+            Self::OtherServers => write!(
+                f,
                 "the process there belongs to another pair: \
-                 start both servers with the same --servers list",
+                 both servers need the same --servers list; {WHICH}"
             ),
             Self::Version { theirs }
                 if (Versions::OURS.oldest..=Versions::OURS.newest).contains(theirs) =>
@@ -69,13 +75,14 @@ impl fmt::Display for Obstacle {
             Self::Version { theirs } => write!(
                 f,
                 "the process there speaks version {theirs} of the protocol, and this one speaks \
-                 {}: upgrade the older one",
+                 {}: upgrade the older one, but {WHICH}",
                 Versions::OURS
             ),
             Self::NotALockServer => f.write_str("the process there is not a lockservice server"),
-            Self::Tls => f.write_str(
+            Self::Tls => write!(
+                f,
                 "the TLS handshake failed: use the same --tls on both, and certificates from CAs \
-                 that both trust, each for its server's listed host; the logs say more",
+                 that both trust, each for its server's listed host; the logs say more; {WHICH}"
             ),
             Self::Removed => f.write_str(
                 "it was removed from its cluster: stop it, or add it again with `lockc members \

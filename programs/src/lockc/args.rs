@@ -79,7 +79,9 @@ Examples:
   lockc run --once v7 --remember forever db -- ./migrate
   lockc run --any gpu/0 gpu/1 -- ./train     one of them: $LOCK_NAME says which
 
-Everything after `--` is the command and its arguments.";
+Everything after `--` is the command and its arguments. Your shell handles `&&`,
+`;`, `|` and `>` outside the lock, even if the command is skipped, so `>` can
+empty a file. Put them in a script, or in quotes after `sh -c`.";
 
 const ACQUIRE_EXAMPLES: &str = "\
 Examples:

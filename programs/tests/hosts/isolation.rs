@@ -228,6 +228,18 @@ pub(crate) fn silent_address() {
     assert!(!status.contains("At A"), "{status}");
 }
 
+/// Its peer serves meanwhile, so `--alone` would grant every lock again.
+pub(crate) fn started_without_network() {
+    let mut lan = pair(Host::A);
+    lan.kill(Host::B);
+    lan.detach(Host::B);
+    start(&mut lan, Host::B);
+    let log = lan.wait_logged(Host::B, "check this server's own network");
+    assert!(!log.contains("--alone"), "{log}");
+    lan.attach(Host::B);
+    lan.wait_whole();
+}
+
 /// Answers a DNS query for any name with the IPv4 address of host B.
 fn resolve_to_b(query: &[u8]) -> Vec<u8> {
     const TYPE_A_CLASS_IN: [u8; 4] = [0, 1, 0, 1];

@@ -29,7 +29,7 @@ const AT_ONCE: usize = 10;
 /// The name of a test, and its function.
 type Scenario = (&'static str, fn());
 
-const SCENARIOS: [Scenario; 54] = [
+const SCENARIOS: [Scenario; 55] = [
     (
         "a_restart_of_both_servers_keeps_the_records_of_jobs",
         routine::both_restart,
@@ -85,6 +85,10 @@ const SCENARIOS: [Scenario; 54] = [
     (
         "a_silent_isolation_address_shows_in_the_log_the_metrics_and_the_status",
         isolation::silent_address,
+    ),
+    (
+        "a_server_that_starts_without_its_network_is_not_told_to_go_alone",
+        isolation::started_without_network,
     ),
     (
         "an_isolation_address_is_checked_before_the_start",

@@ -29,8 +29,9 @@ use crate::watched::Watched;
 /// and leaves.
 const CHECK_INTERVAL: Duration = Duration::from_mins(1);
 
-/// How long such a check waits for a name that has never been resolved.
-const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long such a check waits for a name that has never been resolved. The system's resolver gives
+/// each of up to three nameservers 5 s, in two rounds.
+const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The dials of `lockd check`. A firewall that refuses by ICMP sends a burst of six, and then one a
 /// second, which is too few for repeated probes.
@@ -74,6 +75,12 @@ impl IsolationAddresses {
 
     pub(super) const fn is_empty(&self) -> bool {
         self.addresses.is_empty()
+    }
+
+    /// Whether there are addresses, and none has answered the last check, or there was no check.
+    pub(super) fn are_silent(&self) -> bool {
+        let checked = self.last_check.borrow();
+        !self.is_empty() && checked.iter().all(|it| it.problem.is_some())
     }
 
     /// Dials all rounds of a probe that `begins` then, and tells the core of each answer.

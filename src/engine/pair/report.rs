@@ -24,6 +24,8 @@ pub(super) struct Reporter {
     waiting: Throttle,
     /// The result of the last probe.
     probed: Option<&'static str>,
+    /// Whether the peer's host has refused the last probe, so that the network works.
+    was_refused: bool,
     /// Exists while the server is a primary without a backup.
     alone: Option<Episode>,
     was_cut_off: bool,
@@ -36,6 +38,7 @@ impl Reporter {
             waits_since: None,
             waiting: Throttle::default(),
             probed: None,
+            was_refused: false,
             alone: None,
             was_cut_off: false,
         }
@@ -94,6 +97,7 @@ impl Reporter {
         };
         self.metrics.probes.add(counted);
         self.probed = Some(told);
+        self.was_refused = matches!(result, Some(ProbeResult::Refused));
     }
 
     /// Logs, at most once a minute, that the server has no role yet and what it waits for.
@@ -126,10 +130,24 @@ impl Reporter {
                 );
             }
             let last = self.probed.unwrap_or("it does not answer");
+            let advice = self.advice_on_waiting(peer);
             tracing::info!(
                 "not serving yet: waiting for the other server, the `{other}` at {address}: \
-                 {last}. If that one is gone for good, start this one with --alone"
+                 {last}. {advice}"
             );
+        }
+    }
+
+    /// What to do about a peer that cannot be reached. It may be serving, unless its host refuses
+    /// connections, and `--alone` would then cause a split brain.
+    fn advice_on_waiting(&self, peer: &Peer) -> &'static str {
+        if self.was_refused {
+            "If that one is gone for good, start this one with --alone"
+        } else if peer.isolation_addresses.are_silent() {
+            "No isolation address has answered either: check this server's own network and DNS"
+        } else {
+            "If that one runs, check the network, DNS, and whether --peer-timeout is too short for \
+             the distance. Only if it is gone for good, start this one with --alone"
         }
     }
 }

@@ -59,7 +59,12 @@ pub enum TlsError {
         source: io::Error,
     },
     /// Other users can read a private key or an access token.
-    #[error("other users can read {0}, which is secret: run `chmod 600 {0}`", .path.display())]
+    #[error(
+        "other users can read {0}, which is secret: let the user who needs it own it, and run \
+         `chmod 600 {0}`; or if root shares it with a service's group, run this command as that \
+         service's user, with `runuser`",
+        .path.display()
+    )]
     Exposed {
         /// The file.
         path: PathBuf,

@@ -479,3 +479,36 @@ fn a_server_that_waits_for_the_other_one_says_what_to_do() {
     status.role = RoleName::Starting;
     assert!(waits(&half));
 }
+
+#[test]
+fn a_waiting_server_is_not_told_to_go_alone_while_its_peer_may_serve() {
+    let mut half = half();
+    let waiting = half[1].status.as_mut().expect("it answers");
+    waiting.role = RoleName::Starting;
+    let silent = json!([{"address": "router:9", "problem": "timeout"}]);
+    waiting.isolation_addresses = serde_json::from_value(silent).expect("addresses");
+    let distant = pair(|a, b| [a.role, b.role] = [RoleName::Starting; 2]);
+    for (reports, advice) in [(half, "its own network"), (distant, "--peer-timeout")] {
+        let table = ClusterStatus::new(&reports).table(None);
+        assert!(
+            table.contains(advice) && !table.contains("--alone"),
+            "{table}"
+        );
+    }
+}
+
+#[test]
+fn an_unreachable_address_is_called_no_member_unless_the_leader_misses_one() {
+    for (problem, is_stranger) in [(None, true), (Some("is unreachable"), false)] {
+        let mut leader = status(ServerId::A, RoleName::Leader);
+        leader.member = Some(member(1, 1));
+        let peers = json!([{
+            "member": 2, "address": "new:5100", "is_reachable": is_stranger, "problem": problem,
+        }]);
+        leader.peers = serde_json::from_value(peers).expect("peers");
+        let removed = report(ServerId::B, Err(AttemptError::NoAnswer));
+        let table = ClusterStatus::new(&[report(ServerId::A, Ok(leader)), removed]).table(None);
+        let is_told = table.contains("no member advertises this address");
+        assert_eq!(is_told, is_stranger, "{table}");
+    }
+}

@@ -262,11 +262,15 @@ impl ClusterStatus {
         let mut followers = self.followers.iter();
         let follower = followers.find(|peer| of.id() == Some(&peer.member.to_string()));
         if let Some(error) = &of.error {
-            let is_reached = follower.is_some_and(|peer| peer.is_reachable);
-            let note = if is_reached {
-                "; the leader reaches it"
-            } else {
-                ""
+            // A member that the leader misses may be this server, under another name.
+            let misses_nobody = self.unlisted_complaints().next().is_none();
+            let note = match follower {
+                Some(peer) if peer.is_reachable => "; the leader reaches it",
+                None if !self.followers.is_empty() && misses_nobody => {
+                    "; no member advertises this address: if it was removed, take it out of \
+                     LOCK_SERVERS"
+                }
+                _ => "",
             };
             return Some(format!("{server} is unreachable: {}{note}", escaped(error)));
         }
@@ -311,6 +315,9 @@ impl ClusterStatus {
         let obstacle = state.obstacle.as_ref().map(|text| escaped(text));
         let others = self.servers.iter().filter(|other| other.server != *server);
         let is_alone = others.clone().all(|other| !other.reachable);
+        let is_starting =
+            |it: &ServerLine| it.state.as_ref().is_some_and(|it| it.role == "starting");
+        let all_start = self.servers.iter().all(is_starting);
         let others: Vec<_> = others.map(|other| other.server.as_str()).collect();
         let others = if others.is_empty() {
             "its peer".to_owned()
@@ -325,9 +332,19 @@ impl ClusterStatus {
             None if state.unconfirmed => Some(format!(
                 "{server} was paused: it is unconfirmed until {others} answers it"
             )),
-            None if is_alone && state.role == "starting" => Some(format!(
-                "{server} cannot serve until it reaches {others}: start it, or if it is gone \
-                 for good, start {server} with --alone"
+            None if is_alone && is_starting(of) && reaches_no_isolation_address(of) => {
+                Some(format!(
+                    "{server} cannot serve until it reaches {others}, and no isolation address \
+                     answers it either: check its own network and DNS"
+                ))
+            }
+            None if is_alone && is_starting(of) => Some(format!(
+                "{server} cannot serve until it reaches {others}: start it, or if it runs, check \
+                 the network; only if it is gone for good, start {server} with --alone"
+            )),
+            None if all_start => Some(format!(
+                "{server} cannot serve until it reaches {others}: if that lasts, check the network \
+                 between them, and whether --peer-timeout is too short for the distance"
             )),
             None => None,
         }

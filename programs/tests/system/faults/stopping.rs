@@ -1,8 +1,13 @@
 //! A server is asked to stop while clients wait at it.
 
+use std::time::Duration;
+
 use futures::future::try_join_all;
 use lockservice::rpc::{Purpose, dial};
+use lockservice::testkit::{Proxy, wait_until};
 use lockservice::{Clerk, Servers, SystemNetwork};
+use lockservice_test_support::testbed::Testbed;
+use rustix::process::Signal;
 
 use crate::support::group::{Group, TIMEOUT};
 
@@ -96,4 +101,45 @@ async fn assert_drain_is_visible(group: Group, leads: bool) {
 
     drop(clients);
     assert!(group.process_mut(server).wait(TIMEOUT).await.success());
+}
+
+#[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
+async fn a_primary_that_stops_during_a_long_sync_warns_of_the_only_copy() {
+    let mut pair = Testbed::on_sockets(&["primary", "backup"]);
+    let link = Proxy::start(pair.servers().addresses()[1].clone()).await;
+    let link = link.expect("a proxy");
+    let patient = "--peer-timeout=20s";
+    let detour = format!("--peer-addr={}", link.addr());
+    pair.serve(1, pair.lockd(1).args([patient])).await;
+    pair.serve(0, pair.lockd(0).args([patient, &detour])).await;
+    pair.wait_until_whole();
+    pair.lockc(&["lock", "a"]).assert().success();
+    pair.terminate(1).await;
+
+    let syncs = |pair: &Testbed| pair.log(0).matches("syncing the peer").count();
+    let earlier = syncs(&pair);
+    link.set_round_trip(Duration::from_secs(2));
+    pair.serve(1, pair.lockd(1).args([patient])).await;
+    wait_until("a sync begins", TIMEOUT, async || syncs(&pair) > earlier).await;
+    link.blackhole();
+    pair.terminate(0).await;
+    let warning = "stopped with the only copy of the state, as the peer is not in sync yet: locks \
+                   and records of jobs that end now: 1";
+    assert!(pair.log(0).contains(warning), "{}", pair.log(0));
+}
+
+#[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
+async fn a_primary_that_stops_before_its_backup_replies_may_have_had_the_only_copy() {
+    let mut pair = patient_pair();
+    pair.start_all().await;
+    pair.lockc(&["lock", "a"]).assert().success();
+    pair.signal(1, Signal::STOP);
+    pair.lockc(&["--timeout=1s", "lock", "b"])
+        .assert()
+        .failure();
+    pair.terminate(0).await;
+    let log = pair.log(0);
+    assert!(log.contains("may have had the only copy"), "{log}");
 }

@@ -129,3 +129,33 @@ async fn a_closed_port_answers_at_its_last_known_address_while_the_resolver_hang
     let checked = addresses(&["router:9"], "", network).check().await;
     assert_eq!(checked[0].problem, None);
 }
+
+/// Answers after so many seconds, like a resolver whose first nameservers are down.
+#[derive(Debug)]
+struct Slow(u64);
+
+impl Network for Slow {
+    fn connect<'a>(&'a self, _: &'a Addr) -> BoxFuture<'a, io::Result<Stream>> {
+        Box::pin(async { Err(io::ErrorKind::ConnectionRefused.into()) })
+    }
+
+    fn locate<'a>(&'a self, _: &'a Addr) -> BoxFuture<'a, io::Result<()>> {
+        Box::pin(sleep(Duration::from_secs(self.0)).map(Ok))
+    }
+
+    fn listen<'a>(&'a self, _: &'a Addr) -> BoxFuture<'a, io::Result<Listener>> {
+        unreachable!("nothing listens")
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_check_outwaits_nameservers_that_are_down_but_not_a_resolver_that_hangs() {
+    for (seconds, is_silent) in [(6, false), (26, false), (31, true)] {
+        let addresses = addresses(&["router:9"], "", Arc::new(Slow(seconds)));
+        assert!(addresses.are_silent(), "none has answered yet");
+        let _ = timeout(Duration::from_secs(40), addresses.monitor()).await;
+        assert_eq!(addresses.status().len(), 1);
+        assert_eq!(addresses.are_silent(), is_silent, "{seconds}");
+    }
+    assert!(!IsolationAddresses::none().are_silent());
+}
