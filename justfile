@@ -42,9 +42,9 @@ nemesis DURATION="1m" TIMES="1" *ARGS:
         scripts/nemesis --duration {{ DURATION }} {{ ARGS }}
     done
 
-# Stress the clients of all languages on both engines, with new seeds for DURATION
-stress DURATION="30m" FIRST_SEED="0":
-    STRESS_DURATION={{ DURATION }} STRESS_SEEDS={{ FIRST_SEED }} cargo test --locked --test stress
+# Stress the clients of all languages on each engine in turn, with new seeds for DURATION each
+stress DURATION="15m" FIRST_SEED="0":
+    STRESS_DURATION={{ DURATION }} STRESS_SEEDS={{ FIRST_SEED }} cargo test --locked --test stress -- --test-threads=1
 
 # Simulate the seeds FROM to TO; a failure names its seed
 simulate FROM="0" TO="20000":
