@@ -195,6 +195,25 @@ async fn two_jobs_under_a_common_lock_both_run_but_never_together() {
     .await;
 }
 
+#[tokio::test]
+async fn a_failed_or_skipped_start_leaves_the_backup_alone() {
+    on_both_engines(async |group| {
+        group.install("dump", "echo rows; test -e healthy").await;
+        let job = recipe("Pipes and redirections");
+        let on = |day: &str| job.replace("--once-per", &format!("--at {day} --once-per"));
+        let backup = async || group.script("gzip -dc backup.gz").await.expect(0, "");
+
+        let first = format!("touch healthy; {}", on("2021-04-05"));
+        group.script(&first).await.expect(0, "");
+        let skipped = format!("rm healthy; {}", on("2021-04-05"));
+        group.script(&skipped).await.expect(0, "");
+        assert_eq!(backup().await, "rows\n");
+        assert_eq!(group.script(&on("2021-04-06")).await.code, Some(1));
+        assert_eq!(backup().await, "rows\n");
+    })
+    .await;
+}
+
 /// The command of the job that starts often, in a period that cannot end during a test.
 fn frequent_job() -> String {
     let command = cron_command(recipe("Catch up on a missed run"), "*/10 * * * *");
