@@ -21,6 +21,15 @@ function documented(page: string, text: string): string {
   return block ?? assert.fail(`${page} has no block with ${text}`);
 }
 
+/** Code that stops the clock of `Date`, until the program changes `time`. */
+function clockAt(time: number): string {
+  return `let time = ${time};
+    globalThis.Date = class extends Date {
+      constructor(...given) { super(...(given.length > 0 ? given : [time])); }
+      static now() { return time; }
+    };`;
+}
+
 test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
   const servers = new Servers(t);
   const cwd = servers.directory;
@@ -165,18 +174,15 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
     async "runs the scheduled job once on three replicas, of which the first is killed"(t) {
       // The clock stands just before the planned time, and then a little after it.
       const planned = "2031-04-05T01:00:00.000Z";
-      const source = `let time = Date.parse("${planned}") - 100;
-        globalThis.Date = class extends Date {
-          constructor(...given) { super(...(given.length > 0 ? given : [time])); }
-          static now() { return time; }
-        };
+      const schedule = ["run", "--once-per=0 3 * * *", "--time-zone=Europe/Berlin"];
+      await servers.lockc(...schedule, "--at=2031-04-04", "reports/daily", "--", "true");
+      const source = `${clockAt(Date.parse(planned) - 100)}
         ${documented("../docs/node.md", "node-cron")}
         time += 1234;
         async function report(date) {
           console.log(date.toISOString());
           if (process.argv[2] === "hang") await new Promise(() => {});
         }
-        const [task] = cron.getTasks().values();
         task.on("execution:finished", () => process.exit());
         task.on("execution:failed", () => process.exit(1));`;
       const first = run(t, write("daily.mjs", source), "hang");
@@ -186,8 +192,14 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
       const outputs = await Promise.all(others.map(async (replica) => (await replica).finish()));
       assert.deepEqual(outputs.sort(), ["", planned]);
       // The job is done for `lockc` too, whose command would fail.
-      const period = ["--once-per=0 3 * * *", "--time-zone=Europe/Berlin", `--at=${planned}`];
-      await servers.lockc("run", ...period, "reports/daily", "--", "false");
+      await servers.lockc(...schedule, `--at=${planned}`, "reports/daily", "--", "false");
+    },
+
+    async "runs the latest scheduled job when a replica starts"(t) {
+      const source = `${clockAt(Date.parse("2031-04-05T03:12:34.567Z"))}
+        ${documented("../docs/node.md", "node-cron").replace("reports/daily", "reports/late")}
+        function report(date) { console.log(date.toISOString()); }`;
+      assert.equal(await run(t, write("late.mjs", source)).line(), "2031-04-05T01:00:00.000Z");
     },
 
     async "runs the graceful shutdown: a standby exits, and the holder finishes its job"(t) {
@@ -197,7 +209,9 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
           await new Promise((resolve) => process.stdin.once("data", resolve));
           console.log(signal.aborted ? "lost" : "finished");
         }
-        process.on("SIGTERM", () => runReport(new Date()).then(() => console.log("stopping")));
+        for (const signal of ["SIGTERM", "SIGINT"]) {
+          process.on(signal, () => runReport(new Date()).then(() => console.log("stopping")));
+        }
         await runReport(new Date(0));`;
       const holder = await runThroughOutages(t, write("graceful.mjs", source));
       assert.equal(await holder.line(), "begun");
@@ -205,11 +219,11 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
       await servers.queued("reports/hourly", 2);
       // Later, the successor may have exited, and the write would fail.
       successor.child.stdin.end("\n");
-      standby.child.kill("SIGTERM");
+      standby.child.kill("SIGINT");
       assert.equal(await standby.finish(), "stopping");
       // A wrapper such as npm may pass on a signal that its whole process group has got.
-      for (let signals = 0; signals < 2; signals++) {
-        holder.child.kill("SIGTERM");
+      for (const signal of ["SIGINT", "SIGINT", "SIGTERM", "SIGTERM"] as const) {
+        holder.child.kill(signal);
         assert.equal(await holder.line(), "stopping");
       }
       holder.child.stdin.write("\n");

@@ -174,8 +174,9 @@ def test_the_manual_asks_for_the_apscheduler_of_the_tests() -> None:
     assert f'"apscheduler>={minimum},' in (ROOT / "python/pyproject.toml").read_text()
 
 
-# What the recipes for jobs leave to the program. A scheduler's job fires once, a minute late. The
-# lease is long, because with LOCK_TIMEOUT it limits the wait for a record.
+# What the recipes for jobs leave to the program. A scheduler's job fires once, a minute late, and
+# the call at the start is left out. The lease is long, because with LOCK_TIMEOUT it limits the wait
+# for a record.
 AROUND_A_JOB = """
 from datetime import datetime, timedelta
 from functools import partial
@@ -185,10 +186,10 @@ def report(*_, **__):
     print("running")
     input()
 
-def add_late_job(*args, add_job=BackgroundScheduler.add_job, **options):
-    job = add_job(*args, **options)
-    late = datetime.now() - timedelta(minutes=1)
-    job.reschedule("date", run_date=late)
+def add_late_job(self, work, trigger=None, add_job=BackgroundScheduler.add_job, **options):
+    if trigger:
+        late = datetime.now() - timedelta(minutes=1)
+        add_job(self, work, trigger, **options).reschedule("date", run_date=late)
 
 BackgroundScheduler.add_job = add_late_job
 send_report = send_summary = report
@@ -227,6 +228,15 @@ def test_each_recipe_for_a_job_outlasts_an_outage_at_its_start_and_one_at_its_en
     end_outage_after("waits to record")
     wait_until(lambda: all(map(is_recorded, recipes)))
     assert not any("Traceback" in it.stderr() for it in programs)
+
+
+@pytest.mark.parametrize("marker", ["CronTrigger", "stop_waiting"])
+def test_a_replica_runs_its_job_when_it_starts(
+    servers: Servers, start: Start, name: str, marker: str
+) -> None:
+    real_scheduler = "del BackgroundScheduler.add_job\n"
+    source = recipe(marker).replace("reports/", f"{name}/") + "scheduler.start(); signal.pause()"
+    assert start(AROUND_A_JOB + real_scheduler + source).line() == "running"
 
 
 # A job that takes a second lock once the shutdown has begun.
