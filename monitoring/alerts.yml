@@ -34,7 +34,8 @@ groups:
           summary: Two servers of a pair are primary
           description: >-
             A network partition separates them, and both may grant the same lock. When it heals, one
-            drops what only it has done.
+            drops what only it has done. Reconnect them. If you cannot, stop the one that clients
+            have not used.
 
       - alert: LockdIsolationAddressDown
         expr: lockd_isolation_address_up == 0
@@ -68,7 +69,9 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
-          description: Replace the files. The server reloads them automatically.
+          description: >-
+            Renew it, and the certificates of the clients too, whose expiry raises no alert. The
+            files are reloaded automatically.
 
       - alert: LockdCertificateExpiresSoon
         expr: lockd_certificate_not_after_timestamp_seconds - time() < 3 * 86400
@@ -167,7 +170,9 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} refuses a new certificate, access policy or configuration"
-          description: It continues with the old one. Its log says what is wrong with the file.
+          description: >-
+            It continues with the old one, but its next start will fail. Correct the file before any
+            restart. Its log and `lockd check` say what is wrong.
 
       - alert: LockdAuditLinesLost
         expr: increase(lockd_log_lines_lost_total{log="audit"}[5m]) > 0

@@ -105,6 +105,21 @@ tests:
                 The next failure can stop the service, and cost a pair its locks. `lockc status`
                 says what is wrong.
 
+  - name: a refused reload warns of the next start
+    interval: 1m
+    input_series:
+      - { series: 'lockd_reloads_total{job="lockd", instance="a", result="refused"}', values: "0 0 1 1" }
+    alert_rule_test:
+      - alertname: LockdReloadRefused
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: lockd, instance: a, result: refused }
+            exp_annotations:
+              summary: a refuses a new certificate, access policy or configuration
+              description: >-
+                It continues with the old one, but its next start will fail. Correct the file before
+                any restart. Its log and `lockd check` say what is wrong.
+
   - name: all servers are down
     interval: 1m
     input_series:
