@@ -43,10 +43,10 @@ async fn try_with(options: &[&str], servers: usize) {
         lockc.arg(&addresses).args(args);
         lockc
     };
-    let exports = lockc(&["cert", "client", "lockd-tls", "billing"]).output();
+    let exports = lockc(&["cert", "client", "lockd-tls", "app-1.example"]).output();
     let exports = String::from_utf8(exports.expect("lockc runs").stdout).expect("text");
     let variables = exports.trim().strip_prefix("export ").expect("exports");
-    for (lock, code) in [("billing/a", 0), ("other", 77)] {
+    for (lock, code) in [("jobs/a", 0), ("other", 77)] {
         let mut lockc = lockc(&["lock", lock]);
         lockc.envs(variables.split(' ').filter_map(|it| it.split_once('=')));
         lockc.assert().code(code);
