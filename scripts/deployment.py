@@ -9,7 +9,6 @@ import dataclasses
 import json
 import os
 import re
-import sys
 import time
 from collections.abc import Callable
 from typing import Any
@@ -98,6 +97,9 @@ class Deployment:
     def expect_survival(self, worker: Worker) -> None:
         # Until its lease ends, a worker also runs without any server.
         time.sleep(LEASE_SECONDS)
+        self.expect_to_hold(worker)
+
+    def expect_to_hold(self, worker: Worker) -> None:
         assert self.workers() == [worker], "the worker was interrupted"
         [holder] = self.ask("show jobs/worker")["holders"]
         assert int(holder["token"]) == worker.token, holder
@@ -240,34 +242,3 @@ class Deployment:
         self.servers[0].run("/check-packages --upgrade")
         self.servers[0].run("/check-packages --purge")
         type_in(self.workstation, READER, "lockc unlock kept")  # fails if it is free
-
-
-def for_a_pair(block: Block) -> Block:
-    text = re.sub(r"[ ,]lock-c\.example(:5100)?", "", block.text)
-    return Block(text, None if "lockc status" in text else block.output)
-
-
-def main(engine: str, stack: contextlib.ExitStack) -> None:
-    deployment = Deployment(engine, stack)
-    page = sections("deploy.md")
-    configuration, status = page.pop("A pair")
-    cable = page.pop("Pull a cable")
-    if engine == "cluster":
-        deployment.walk(page)
-        deployment.try_crontab()
-        deployment.try_timer()
-        deployment.try_unit()
-        deployment.try_package()
-    else:
-        page = {heading: [for_a_pair(it) for it in blocks] for heading, blocks in page.items()}
-        page["Configuration"] = [configuration]
-        page["Start the servers"].append(status)
-        deployment.walk(page)
-        deployment.pull_cables(cable)
-        deployment.expect_that_a_cable_reveals_a_firewall(cable[-1])
-    print(f"{engine}: the deployment works")
-
-
-if __name__ == "__main__":
-    with contextlib.ExitStack() as cleanup:
-        main(sys.argv[1], cleanup)

@@ -16,7 +16,7 @@ IMAGE = "/mnt/image/upper:/"
 PLACE = pathlib.Path("/run/machines")
 SUBNET = "192.0.2"
 # The switch stands for the pair's third machine, as it refuses every connection.
-HOSTS = ["db", "workstation", "lock-a", "lock-b", "lock-c", "app-1", "app-2"]
+HOSTS = ["db", "workstation", "lock-a", "lock-b", "lock-c", "app-1", "app-2", "monitor", "lock-d"]
 
 
 def call(command: str) -> None:
@@ -138,10 +138,13 @@ class Machine:
         return int(found)
 
 
-def boot(names: list[str], stack: contextlib.ExitStack) -> list[Machine]:
+def create_switch() -> None:
     call("mount -t tmpfs tmpfs /run")
     call("ip link add switch up type bridge")
     call(f"ip address add {address('db')}/24 dev switch")
+
+
+def boot(names: list[str], stack: contextlib.ExitStack) -> list[Machine]:
     machines = [Machine(name, stack) for name in names]
     is_up = "systemctl is-active multi-user.target"
     wait_until("the machines are up", lambda: all(it.run(is_up) for it in machines))

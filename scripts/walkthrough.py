@@ -1,4 +1,4 @@
-"""Reads the blocks of docs/deploy.md, and does what each says on the machines that it names."""
+"""Reads the blocks of the manual, and does what each says on the machines that it names."""
 
 import dataclasses
 import re
