@@ -61,7 +61,8 @@ pub struct GatewayConnection {
     handshake: Instant,
     /// When the last request ended or arrived, or else when the connection did.
     last_exchange: Mutex<Instant>,
-    _counted: Option<Permit>,
+    /// Counts the connection in the metrics, unless it is dormant.
+    counted: Mutex<Option<Permit>>,
 }
 
 /// The client that sends a request. It counts as connected until this is dropped.
@@ -115,7 +116,7 @@ impl Gateway {
             last: Mutex::default(),
             handshake,
             last_exchange: Mutex::new(handshake),
-            _counted: self.observer.http().connections.take(usize::MAX),
+            counted: Mutex::new(self.observer.http().connections.take(usize::MAX)),
         })
     }
 }
@@ -151,6 +152,7 @@ impl GatewayConnection {
     ///
     /// [`Rejection`] if the client does not get in.
     pub fn exempt_client(&self, token: Option<&str>) -> Result<GatewayClient, Rejection> {
+        self.count_again();
         let shared = &self.shared;
         let who = &self.who;
         let connection = self.security.as_deref().and_then(OnceLock::get);
@@ -225,6 +227,19 @@ impl GatewayConnection {
                 .or_else(|| caller.tenant.keep_idle(caller.quotas()));
             permit.is_some()
         })
+    }
+
+    /// Stops counting the connection until its next request, also against its client's quota.
+    pub fn note_dormant(&self) {
+        *self.last.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.counted.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+
+    fn count_again(&self) {
+        let mut counted = self.counted.lock().unwrap_or_else(PoisonError::into_inner);
+        if counted.is_none() {
+            *counted = self.budgets.connections.take(usize::MAX);
+        }
     }
 }
 

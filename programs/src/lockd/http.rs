@@ -69,6 +69,9 @@ pub(super) trait Site: Send + Sync + 'static {
     /// Notes that the stream of a connection has failed.
     fn failed(_: &Self::Connection, _: io::Error) {}
 
+    /// Notes that a connection has been idle for long, and may never be used again.
+    fn dormant(_: &Self::Connection) {}
+
     /// The response to a client whose certificate is no longer valid.
     fn refuse_certificate() -> Answer {
         answer::text(StatusCode::FORBIDDEN, format!("{INVALID_CERTIFICATE}\n"))

@@ -130,6 +130,10 @@ impl http::Site for Locks {
         connection.failed(error);
     }
 
+    fn dormant(connection: &GatewayConnection) {
+        connection.note_dormant();
+    }
+
     /// Refuses an invalid certificate. The status is not 403, because the client may have a new
     /// certificate for its next connection.
     fn refuse_certificate() -> Answer {

@@ -38,6 +38,10 @@ const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// the usual pools and balancers keep an idle connection for 600 s.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(620);
 
+/// After this idle time, a connection no longer counts as used. Otherwise those that pools have left
+/// open would fill a quota, and a busy client would need a new connection for each request.
+const DORMANT_AFTER: Duration = Duration::from_secs(30);
+
 /// From this age of a connection on, its next response is the last, so that its client meets a
 /// replaced certificate soon.
 const MAX_AGE: Duration = Duration::from_mins(1);
@@ -97,6 +101,7 @@ pub(super) async fn answer_all<S: Site>(
         biased;
         served = serving => served,
         () = overdue => return,
+        never = slot.when_idle_for(DORMANT_AFTER, || S::dormant(connection)) => match never {},
     };
     if let Err(error) = served
         && let Some(cause) = error.source().and_then(|it| it.downcast_ref::<io::Error>())

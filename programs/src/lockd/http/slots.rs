@@ -3,12 +3,13 @@
 //! While a new connection waits for a slot, the longest-idle connection is closed, and keep-alive
 //! is off. A connection counts as idle until a complete request has arrived on it.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 /// How long a connection may be idle before it can be evicted. Too low: in a burst, connections are
 /// closed before their requests arrive. Too high: silent connections delay renewals. 500 ms covers
@@ -69,6 +70,21 @@ impl Slot {
     /// Whether another connection waits for a slot.
     pub(super) fn is_wanted(&self) -> bool {
         self.slots.is_wanted.load(Ordering::Relaxed)
+    }
+
+    /// Calls `report` whenever the connection has been idle for `time`.
+    pub(super) async fn when_idle_for(&self, time: Duration, report: impl Fn()) -> Infallible {
+        let mut is_busy = self.is_busy.subscribe();
+        loop {
+            let is_idle = !*is_busy.borrow_and_update();
+            if is_idle {
+                if timeout(time, is_busy.changed()).await.is_ok() {
+                    continue;
+                }
+                report();
+            }
+            is_busy.changed().await.expect("the slot has the sender");
+        }
     }
 
     /// Waits until the connection must close for another one.

@@ -19,7 +19,7 @@ use lockservice::types::{ClientId, Lease, Seq};
 use rustix::process::getuid;
 use serde_json::{Value, json};
 use tarpc::client::Config;
-use tokio::io::AsyncReadExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::task::JoinSet;
 use tokio::time::{interval, timeout};
@@ -545,6 +545,39 @@ async fn an_identity_keeps_no_more_idle_http_connections_than_its_quota() {
         assert_eq!(answer.contains("connection: close"), number >= 3);
     }
     reaches(&api, 0, &["lockd_identity_usage", "connections"], 3).await;
+}
+
+#[tokio::test]
+#[ignore = "takes long: `.ci/run extras` runs it"]
+async fn dormant_http_connections_stay_open_and_count_again_when_they_are_used() {
+    const REQUEST: &str = "HEAD /v1/lock?name=a HTTP/1.1\r\n\r\n";
+    let api = start(Group::pair(), &[], "connections = 1").await;
+    let are_counted = async |count| {
+        for parts in [
+            ["lockd_identity_usage", "connections"],
+            ["lockd_usage{", "http_connections"],
+        ] {
+            let is_counted = async || metric(&api, 0, &parts).await == count;
+            wait_until(&format!("{parts:?} is {count}"), TIMEOUT, is_counted).await;
+        }
+    };
+    let mut stream = api.begin(0, REQUEST).await;
+    let is_kept = async |stream: &mut UnixStream| {
+        let mut response = Vec::new();
+        while !response.ends_with(b"\r\n\r\n") {
+            response.push(stream.read_u8().await.expect("it is open"));
+        }
+        !String::from_utf8_lossy(&response).contains("connection: close")
+    };
+    assert!(is_kept(&mut stream).await);
+    are_counted(1).await;
+    are_counted(0).await;
+    stream
+        .write_all(REQUEST.as_bytes())
+        .await
+        .expect("it is open");
+    assert!(is_kept(&mut stream).await);
+    are_counted(1).await;
 }
 
 /// Neither a burst nor connections that are never idle may keep a request from its answer.
