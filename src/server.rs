@@ -400,6 +400,7 @@ impl Server {
             () = acceptor.run() => {}
         }
         tracing::info!("stopping: handing over, and answering what is in flight");
+        let mut has_handed_over = false;
         let stop = async {
             handing_over.send_replace(true);
             // The gateway gets only half of the timeout to close its sessions: without a leader no
@@ -407,12 +408,13 @@ impl Server {
             let closed = timeout(stop_timeout / 2, handing_over.closed());
             acceptor.accept_until(async { _ = closed.await }).await;
             acceptor.accept_until(engine.hand_over()).await;
+            has_handed_over = true;
             stopping.cancel();
             shared.drain.finish();
             acceptor.drain().await;
         };
         if timeout(stop_timeout, stop).await.is_err() {
-            warn_of_stop_timeout(&shared).await;
+            warn_of_stop_timeout(&shared, has_handed_over).await;
         }
         tracing::info!("stopped");
         Ok(())
@@ -420,7 +422,7 @@ impl Server {
 }
 
 /// Says what a stop has cost that ended before the handover and the drain did.
-async fn warn_of_stop_timeout(shared: &Shared) {
+async fn warn_of_stop_timeout(shared: &Shared, has_handed_over: bool) {
     // Only a pair is asked: its driver never blocks, and a cluster has its state on disk.
     let status = match shared.me {
         Some(_) => Some(shared.engine.status().await),
@@ -435,10 +437,9 @@ async fn warn_of_stop_timeout(shared: &Shared) {
             "stopped with the only copy of the state, as the peer is not in sync yet: locks and \
              records of jobs that end now: {locks}"
         ),
-        // A joining backup has no state of its own until it has received the join.
-        Some((_, RoleName::Primary, locks @ 1..)) => tracing::warn!(
-            "stopped before the backup had confirmed everything: this server may have had the only \
-             copy of the state; locks and records of jobs that end unless the peer serves: {locks}"
+        Some(_) if !has_handed_over => tracing::warn!(
+            "stopped before the peer had confirmed the handover: this server may have had the only \
+             copy of the state"
         ),
         _ => tracing::warn!("stopped with calls unanswered; their clients ask the peer"),
     }

@@ -136,9 +136,6 @@ async fn a_primary_that_stops_before_its_backup_replies_may_have_had_the_only_co
     pair.start_all().await;
     pair.lockc(&["lock", "a"]).assert().success();
     pair.signal(1, Signal::STOP);
-    pair.lockc(&["--timeout=1s", "lock", "b"])
-        .assert()
-        .failure();
     pair.terminate(0).await;
     let log = pair.log(0);
     assert!(log.contains("may have had the only copy"), "{log}");

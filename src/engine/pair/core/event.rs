@@ -109,6 +109,8 @@ pub(crate) enum Event {
     RetiredAlone { locks: u64 },
     /// This server was asked to stop while it was cut off, so its peer may not have these locks.
     RetiredCutOff { locks: u64 },
+    /// This server has retired, but its peer has not responded, and may not have these locks.
+    RetiredUnheard { locks: u64 },
     /// The peer has retired at the same time, so it has not taken these locks over.
     BothRetired { locks: u64 },
     /// A standalone primary starts to send a snapshot to the peer.
@@ -265,6 +267,11 @@ impl fmt::Display for Event {
                 f,
                 "shutting down while cut off: this server may have had the only copy of the state; \
                  locks and records of jobs that end if the peer is gone: {locks}"
+            ),
+            Self::RetiredUnheard { locks } => write!(
+                f,
+                "the peer has not confirmed the handover: this server may have had the only copy \
+                 of the state; locks and records of jobs that end unless the peer serves: {locks}"
             ),
             Self::BothRetired { locks } => only_copy_dropped(f, "the peer stops too", *locks),
             Self::SyncBegan { op } => write!(f, "syncing the peer from op {op}"),

@@ -164,7 +164,7 @@ impl<T> Core<T> {
                 self.peer_is_dead(now, FailureCause::Refused, effects);
             }
             Role::Retired(retired) => {
-                retired.may_end = true;
+                retired.end_unheard(effects);
                 self.detector.end_probe();
             }
         }

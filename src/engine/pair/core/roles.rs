@@ -29,6 +29,17 @@ pub(super) struct Retired {
     locks: u64,
 }
 
+impl Retired {
+    /// Lets the server end although its peer has not learned of the handover. That peer is gone, or
+    /// is paused and will drop its state when it finds nobody to confirm it.
+    pub(super) fn end_unheard<T>(&mut self, effects: &mut Vec<Effect<T>>) {
+        if !self.may_end && self.locks > 0 {
+            effects.push(Effect::Event(Event::RetiredUnheard { locks: self.locks }));
+        }
+        self.may_end = true;
+    }
+}
+
 impl<T> Core<T> {
     /// Fails over: a backup takes over, and a primary continues alone.
     pub(super) fn peer_is_dead(

@@ -94,7 +94,10 @@ impl<T> Core<T> {
             Role::Backup(_) => self.monitor_peer(now, effects),
             // A peer that has not probed for a whole `peer_timeout` is not waiting for this server,
             // so the process may exit.
-            Role::Retired(retired) => retired.may_end |= self.detector.stream_is_silent(now),
+            Role::Retired(retired) if self.detector.stream_is_silent(now) => {
+                retired.end_unheard(effects);
+            }
+            Role::Retired(_) => {}
         }
     }
 

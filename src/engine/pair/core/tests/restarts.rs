@@ -102,3 +102,24 @@ fn the_wait_for_the_peer_fits_into_a_short_stop_timeout() {
     let settings = Settings::new(A, false, timing, Limits::default(), 0);
     assert!(settings.restart_wait < SECOND);
 }
+
+#[test]
+fn a_server_warns_if_its_peer_never_learns_of_the_handover() {
+    for stopping in [A, B] {
+        for fault in [
+            None,
+            Some(World::stop as fn(&mut World, _)),
+            Some(World::halt),
+        ] {
+            let mut world = World::new().whole();
+            lock_x(&mut world);
+            if let Some(fault) = fault {
+                fault(&mut world, stopping.peer());
+            }
+            world.end(stopping);
+            world.run(5 * SECOND);
+            assert!(world.core(stopping).has_handed_over());
+            assert_eq!(warns(&world, stopping), fault.is_some(), "{stopping}");
+        }
+    }
+}
