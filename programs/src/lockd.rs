@@ -251,8 +251,8 @@ fn hint(error: &BindError) -> &'static str {
         BindError::NotAPair { .. } => return "; set the same two in --servers on both",
         BindError::Unreachable { .. } => return "; name one with --advertise",
         BindError::Bootstrap { .. } => {
-            return "; set the same --servers on each member, or to join a cluster that exists, \
-                    remove --bootstrap";
+            return "; set the same --servers on each member, with one, three or five, or to join \
+                    a cluster that exists, remove --bootstrap";
         }
         BindError::IsolationAddress { .. } => return "; name a closed port there",
         _ => return "",

@@ -39,9 +39,8 @@ pub enum Obstacle {
     Removed,
 }
 
-/// Which server of a pair to change. Only one of them can serve while they are not paired.
-const WHICH: &str =
-    "if one of the two serves, change only the other, or the restart ends all locks";
+/// A caution for each cure that takes a restart. Two servers that are not paired have one copy.
+const CAUTION: &str = "if one of the two serves, do not restart that one, or all locks end";
 
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -49,12 +48,12 @@ impl fmt::Display for Obstacle {
             Self::PeerTimeout { ours, theirs } => write!(
                 f,
                 "the peer timeouts differ, {ours:?} here and {theirs:?} there: \
-                 both servers need the same --peer-timeout; {WHICH}"
+                 give one server the --peer-timeout of the other; {CAUTION}"
             ),
             Self::SameServer => write!(
                 f,
                 "the process there was started as the same server of the pair as this one: \
-                 start one as `primary` and the other as `backup`; {WHICH}"
+                 start one as `primary` and the other as `backup`; {CAUTION}"
             ),
             Self::Itself => f.write_str(
                 "the server connected to itself: start one server as `primary` and the other as \
@@ -63,7 +62,7 @@ impl fmt::Display for Obstacle {
             Self::OtherServers => write!(
                 f,
                 "the process there belongs to another pair: \
-                 both servers need the same --servers list; {WHICH}"
+                 both servers need the same --servers list; {CAUTION}"
             ),
             Self::Version { theirs }
                 if (Versions::OURS.oldest..=Versions::OURS.newest).contains(theirs) =>
@@ -75,14 +74,14 @@ impl fmt::Display for Obstacle {
             Self::Version { theirs } => write!(
                 f,
                 "the process there speaks version {theirs} of the protocol, and this one speaks \
-                 {}: upgrade the older one, but {WHICH}",
+                 {}: upgrade the older one, but {CAUTION}",
                 Versions::OURS
             ),
             Self::NotALockServer => f.write_str("the process there is not a lockservice server"),
             Self::Tls => write!(
                 f,
                 "the TLS handshake failed: use the same --tls on both, and certificates from CAs \
-                 that both trust, each for its server's listed host; the logs say more; {WHICH}"
+                 that both trust, each for its server's listed host; the logs say more; {CAUTION}"
             ),
             Self::Removed => f.write_str(
                 "it was removed from its cluster: stop it, or add it again with `lockc members \

@@ -152,8 +152,8 @@ pub(super) enum Command {
     /// binds the address nor changes anything, so it can run beside the server. The exit code is 0
     /// if the server would start.
     ///
-    /// Run it as the server's user, as it sees only the rights of its own. It does not see ports
-    /// that other processes hold, a service's sandbox, or damage beyond the start of a snapshot.
+    /// Run it as the server's user, as it sees only the rights of its own. It does not see whether
+    /// a port or a socket can be bound, a service's sandbox, or damage within a snapshot.
     #[command(subcommand)]
     Check(ServerCommand),
     /// Print a completion script

@@ -185,6 +185,7 @@ fn directory_of(file: &Path) -> &Path {
 fn check_writable(path: &Path) -> Result<(), Errno> {
     match access(path, Access::WRITE_OK) {
         Err(Errno::NOENT) => access(directory_of(path), Access::WRITE_OK | Access::EXEC_OK),
+        Ok(()) if path.is_dir() => Err(Errno::ISDIR),
         other => other,
     }
 }

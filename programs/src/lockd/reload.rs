@@ -111,8 +111,8 @@ impl TrustFiles {
                     if is_signalled || refused.as_ref() != Some(&error) {
                         tracing::error!(
                             target: AUDIT,
-                            "the certificates and the access policy stay as they were: {error}; \
-                             {NEXT_START}"
+                            "the certificates and the access policy stay as they were: {error} \
+                             ({NEXT_START})"
                         );
                         refused = Some(error);
                     }

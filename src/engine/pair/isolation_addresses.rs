@@ -33,6 +33,9 @@ const CHECK_INTERVAL: Duration = Duration::from_mins(1);
 /// each of up to three nameservers 5 s, in two rounds.
 const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The same for `lockd check`, which a person waits for.
+const BRIEF_LOOK_UP_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The dials of `lockd check`. A firewall that refuses by ICMP sends a burst of six, and then one a
 /// second, which is too few for repeated probes.
 const THOROUGH_DIALS: usize = 12;
@@ -109,8 +112,12 @@ impl IsolationAddresses {
 
     /// Tries each address.
     async fn check(&self) -> Vec<IsolationAddressStatus> {
+        self.check_within(LOOK_UP_TIMEOUT).await
+    }
+
+    async fn check_within(&self, look_up: Duration) -> Vec<IsolationAddressStatus> {
         join_all(self.addresses.iter().map(|address| {
-            self.check_one(address)
+            self.check_one(address, look_up)
                 .map(|result| IsolationAddressStatus {
                     address: address.to_string(),
                     problem: result.err().map(|error| error.to_string()),
@@ -122,7 +129,7 @@ impl IsolationAddresses {
     /// Also finds an address that limits the rate of its answers. A running server must not use
     /// them up like this.
     pub(crate) async fn check_thoroughly(&self) -> Vec<IsolationAddressStatus> {
-        let mut checked = self.check().await;
+        let mut checked = self.check_within(BRIEF_LOOK_UP_TIMEOUT).await;
         for (address, status) in self.addresses.iter().zip(&mut checked) {
             for _ in 1..THOROUGH_DIALS {
                 if status.problem.is_none() && self.dial(address).await.is_err() {
@@ -135,8 +142,8 @@ impl IsolationAddresses {
         checked
     }
 
-    async fn check_one(&self, address: &Addr) -> io::Result<()> {
-        let located = timeout(LOOK_UP_TIMEOUT, self.network.locate(address)).await;
+    async fn check_one(&self, address: &Addr, look_up: Duration) -> io::Result<()> {
+        let located = timeout(look_up, self.network.locate(address)).await;
         located.map_err(|_| io::Error::other("the look-up of its name timed out"))??;
         match self.dial(address).await {
             Ok(()) => Ok(()),

@@ -24,7 +24,7 @@ pub(super) struct Reporter {
     waiting: Throttle,
     /// The result of the last probe.
     probed: Option<&'static str>,
-    /// Whether the peer's host has refused the last probe, so that the network works.
+    /// Whether the last probe was refused, so that this server's own network works.
     was_refused: bool,
     /// Exists while the server is a primary without a backup.
     alone: Option<Episode>,
@@ -138,11 +138,12 @@ impl Reporter {
         }
     }
 
-    /// What to do about a peer that cannot be reached. It may be serving, unless its host refuses
-    /// connections, and `--alone` would then cause a split brain.
+    /// What to do about a peer that cannot be reached. It may be serving, and `--alone` would then
+    /// cause a split brain.
     fn advice_on_waiting(&self, peer: &Peer) -> &'static str {
         if self.was_refused {
-            "If that one is gone for good, start this one with --alone"
+            "Start that one, or if it runs, check the firewalls. Only if it is gone for good, start \
+             this one with --alone"
         } else if peer.isolation_addresses.are_silent() {
             "No isolation address has answered either: check this server's own network and DNS"
         } else {
@@ -167,6 +168,7 @@ fn report(event: &Event, peer: &Peer) {
         | Event::CutOff
         | Event::RetiredAlone { .. }
         | Event::RetiredCutOff { .. }
+        | Event::RetiredUnheard { .. }
         | Event::BothRetired { .. }
         | Event::LimitsDiffer(_)
         | Event::FrameLost { .. }

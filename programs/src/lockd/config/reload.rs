@@ -40,7 +40,7 @@ async fn reload_on(started: Option<(&ConfigFile, Signal)>) {
             Err(error) => {
                 RELOADS.add("refused");
                 let error = summary(&error);
-                tracing::error!("the configuration was not reloaded: {error}; {NEXT_START}");
+                tracing::error!("the configuration was not reloaded: {error} ({NEXT_START})");
                 continue;
             }
         };
@@ -49,7 +49,10 @@ async fn reload_on(started: Option<(&ConfigFile, Signal)>) {
         changed.retain(|key| *key != FILTER);
         if !changed.is_empty() {
             let changed = changed.join(", ");
-            tracing::warn!("changes in the configuration take effect at the next start: {changed}");
+            tracing::warn!(
+                "changes in the configuration take effect at the next start: {changed}; run \
+                 `lockd check` before it"
+            );
         }
         if logs::set_filter(&now.logs.log_filter) {
             RELOADS.add("applied");

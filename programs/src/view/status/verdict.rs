@@ -344,7 +344,7 @@ impl ClusterStatus {
             )),
             None if all_start => Some(format!(
                 "{server} cannot serve until it reaches {others}: if that lasts, check the network \
-                 between them, and whether --peer-timeout is too short for the distance"
+                 and DNS, and whether --peer-timeout is too short for the distance"
             )),
             None => None,
         }

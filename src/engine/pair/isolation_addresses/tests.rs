@@ -159,3 +159,11 @@ async fn a_check_outwaits_nameservers_that_are_down_but_not_a_resolver_that_hang
     }
     assert!(!IsolationAddresses::none().are_silent());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_person_waits_five_seconds_for_a_resolver() {
+    let begun = Instant::now();
+    let addresses = addresses(&["router:9"], "", Arc::new(Slow(6)));
+    assert!(addresses.check_thoroughly().await[0].problem.is_some());
+    assert_eq!(begun.elapsed().as_secs(), 5);
+}

@@ -33,6 +33,9 @@ const STORAGE_ENTRIES: [&str; 12] = [
     ".Spotlight-",
 ];
 
+/// How many foreign files a warning names.
+const NAMED_FILES: usize = 3;
+
 /// The directory in which a server keeps its state. No other process can open it while this value,
 /// or a disk that it gave, exists.
 #[derive(Debug)]
@@ -63,15 +66,7 @@ impl DataDir {
         if is_new {
             Identity::draw().write(&*disk)?;
         }
-        let mut foreign = disk.list()?;
-        foreign.retain(|name| is_foreign(name));
-        if !foreign.is_empty() {
-            foreign.sort();
-            tracing::warn!(
-                "ignoring files in the data directory {} that are not the server's: {foreign:?}",
-                path.display()
-            );
-        }
+        warn_of_foreign_files(&*disk)?;
         Self::on(disk)
     }
 
@@ -167,6 +162,22 @@ fn identity(path: &Path) -> Result<Option<Identity>, DiskError> {
         }),
         None => Ok(None),
     }
+}
+
+fn warn_of_foreign_files(disk: &dyn Disk) -> Result<(), DiskError> {
+    let mut names = disk.list()?;
+    names.retain(|name| is_foreign(name));
+    names.sort();
+    let count = names.len();
+    names.truncate(NAMED_FILES);
+    if count > 0 {
+        let path = disk.path().display();
+        tracing::warn!(
+            count,
+            "ignoring files in {path} that are not the server's: {names:?}"
+        );
+    }
+    Ok(())
 }
 
 /// Whether neither a server nor its storage has created the entry.

@@ -48,8 +48,8 @@ pub(crate) enum DiskError {
     OtherFormat { path: PathBuf, format: u32 },
     /// A directory without a member has a file that is not of a server.
     #[error(
-        "unexpected file in the data directory: {}; move it away, or use an empty directory, as \
-         this one holds no member",
+        "unexpected file in the data directory: {}; move it away if this server is new. The \
+         directory holds no member: if you expected one, correct its path",
         .path.display()
     )]
     Foreign { path: PathBuf },
@@ -91,7 +91,7 @@ fn advice(path: &Path, error: &io::Error) -> &'static str {
             "; free some space, then start the server again"
         }
         io::ErrorKind::PermissionDenied if name.is_some_and(is_own) => {
-            "; the server's user must own this file and its directory"
+            "; the server's user must own this file and its directory, with the right to write"
         }
         io::ErrorKind::PermissionDenied => "; the server's user must own the data directory",
         io::ErrorKind::ReadOnlyFilesystem => {

@@ -89,6 +89,7 @@ async fn a_server_that_could_not_start_is_refused() {
             "check primary --admin 127.0.0.1:5100 --http 127.0.0.1:5100",
             "would take the same address",
         ),
+        ("check primary --audit empty", "cannot write the audit log"),
         ("check primary --http unix:a", "would take the same address"),
     ] {
         let (code, out, said) = place.ends(&line.split(' ').collect::<Vec<_>>()).await;

@@ -122,7 +122,7 @@ async fn data_that_cannot_be_used_is_refused_by_name_and_nothing_is_lost() {
 
 #[tokio::test]
 async fn members_start_beside_an_operators_files_and_leave_them_alone() {
-    const FILES: [&str; 3] = [".bash_history", "log-1", "snapshot-backup.tgz"];
+    const FILES: [&str; 4] = [".bash_history", "log-1", "notes", "snapshot-backup.tgz"];
     let mut cluster = Cluster::begun().await;
     cluster.lockc(&["lock", "a"]).assert().code(0);
     cluster.kill_all();
@@ -139,7 +139,7 @@ async fn members_start_beside_an_operators_files_and_leave_them_alone() {
     for file in files {
         assert_eq!(fs::read_to_string(file).expect("it is there"), "mine");
     }
-    let warning = format!("that are not the server's: {FILES:?}");
+    let warning = format!("that are not the server's: {:?} count=4", &FILES[..3]);
     assert!(cluster.log(0).contains(&warning), "{}", cluster.log(0));
 }
 

@@ -168,7 +168,7 @@ fn an_older_snapshot_stays_unless_the_newest_opens() {
 }
 
 #[test]
-fn a_start_after_a_failed_publication_leaves_a_snapshot_after_a_power_cut() {
+fn the_snapshot_that_a_start_finds_after_a_failed_publication_is_durable() {
     for operation in 1.. {
         let disk = written();
         let store = open(&disk).expect("no damage");
@@ -177,12 +177,12 @@ fn a_start_after_a_failed_publication_leaves_a_snapshot_after_a_power_cut() {
             break;
         }
         disk.repair();
-        open(&disk).expect("no damage");
+        let found = read(&open(&disk).expect("no damage")).expect("no damage");
         for names in Names::ALL {
             let disk = disk.copy();
             disk.lose_power(&[], names);
             let store = open(&disk).expect("no damage");
-            assert!(read(&store).expect("no damage").is_some(), "{operation}");
+            assert_eq!(read(&store).expect("no damage"), found, "{operation}");
         }
     }
 }
