@@ -147,8 +147,8 @@ impl Reporter {
         } else if peer.isolation_addresses.are_silent() {
             "No isolation address has answered either: check this server's own network and DNS"
         } else {
-            "If that one runs, check the network, DNS, and whether --peer-timeout is too short for \
-             the distance. Only if it is gone for good, start this one with --alone"
+            "If that one runs, check the network, DNS, and whether --peer-timeout is too short \
+             for the distance. Only if it is gone for good, start this one with --alone"
         }
     }
 }

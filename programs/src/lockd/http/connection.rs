@@ -38,8 +38,8 @@ const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// the usual pools and balancers keep an idle connection for 600 s.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(620);
 
-/// After this idle time, a connection no longer counts as used. Otherwise those that pools have left
-/// open would fill a quota, and a busy client would need a new connection for each request.
+/// After this idle time, a connection no longer counts as used. Otherwise those that pools have
+/// left open would fill a quota, and a busy client would need a new connection for each request.
 const DORMANT_AFTER: Duration = Duration::from_secs(30);
 
 /// From this age of a connection on, its next response is the last, so that its client meets a

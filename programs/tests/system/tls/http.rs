@@ -7,6 +7,7 @@ use std::process::Command;
 use lockservice::testkit::Reserved;
 use lockservice_test_support::skip::skip;
 use rustls::HandshakeKind;
+use rustls::crypto::SupportedKxGroup;
 use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -150,7 +151,9 @@ async fn a_client_gets_its_first_choice_of_a_group_without_a_second_hello() {
         let connecting = offering(groups, &app, Oddity::Http).connect(name, stream.expect("open"));
         let stream = connecting.await.expect("a handshake");
         let (_, tls) = stream.get_ref();
-        let group = tls.negotiated_key_exchange_group().map(|it| it.name());
+        let group = tls
+            .negotiated_key_exchange_group()
+            .map(SupportedKxGroup::name);
         assert_eq!(group, Some(groups[0].name()));
         assert_eq!(tls.handshake_kind(), Some(HandshakeKind::Full));
     }
