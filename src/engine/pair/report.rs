@@ -142,8 +142,8 @@ impl Reporter {
     /// cause a split brain.
     fn advice_on_waiting(&self, peer: &Peer) -> &'static str {
         if self.was_refused {
-            "Start that one, or if it runs, check the firewalls. Only if it is gone for good, start \
-             this one with --alone"
+            "Start that one, or if it runs, check the firewalls. Only if it is gone for good, \
+             start this one with --alone"
         } else if peer.isolation_addresses.are_silent() {
             "No isolation address has answered either: check this server's own network and DNS"
         } else {
