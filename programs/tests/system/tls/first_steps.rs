@@ -17,7 +17,8 @@ fn place() -> TempDir {
     let place = tempfile::tempdir().expect("a directory");
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/security.md");
     let page = fs::read_to_string(page).expect("text");
-    let (_, policy) = page.split_once("```toml\n").expect("a policy");
+    let (_, section) = page.split_once("## Authorization\n").expect("a section");
+    let (_, policy) = section.split_once("```toml\n").expect("a policy");
     let (policy, _) = policy.split_once("```").expect("its end");
     fs::write(place.path().join("access.toml"), policy).expect("a file");
     place
