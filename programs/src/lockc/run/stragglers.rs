@@ -2,8 +2,8 @@
 //!
 //! They must end before the lock is released, but not all at once:
 //!
-//! 1. Busy ones get a moment. They may be dying of a signal from the command, or may not have set
-//!    up their pipes yet.
+//! 1. The group gets a moment to settle. A busy process may be dying of a signal from the command,
+//!    or may not have set up its pipes yet.
 //! 2. Those that read from a pipe get the grace to drain it, as `exec > >(gzip > log.gz)` needs.
 //!    All others get SIGTERM now, because they may keep that pipe open.
 //! 3. The watchdog ends the whole group.
@@ -71,10 +71,14 @@ impl Stragglers {
             Terminated::note(terminated, members);
             return true;
         }
-        if !is_over && members.values().any(|it| it.is_busy) {
+        let others = if is_over {
+            Some(without_readers(&members))
+        } else {
+            without_readers_if_settled(self.group, &members)
+        };
+        let Some(others) = others else {
             return false;
-        }
-        let others = without_readers(&members);
+        };
         // Without a reader, the whole group ends at once. But if no member is visible in `/proc`,
         // any member may be a reader, so the group gets the grace period.
         if !members.is_empty() && others.len() == members.len() {
@@ -93,6 +97,19 @@ impl Stragglers {
         self.until = now + self.grace;
         false
     }
+}
+
+/// Like [`without_readers`], but returns none unless `members` are idle, and are still the whole
+/// `group` once their pipes were read.
+///
+/// A listing is not atomic. It can show a parent that already waits for the output of a new child,
+/// but not that child. The parent would then be taken for a reader.
+fn without_readers_if_settled(group: Group, members: &Table) -> Option<Table> {
+    if members.values().any(|it| it.is_busy) {
+        return None;
+    }
+    let others = without_readers(members);
+    (group.running() == *members).then_some(others)
 }
 
 /// Returns `members` without those that read from a pipe, and without their descendants.
@@ -164,5 +181,40 @@ impl fmt::Display for Terminated {
             return Ok(());
         }
         write!(f, ": {}", process::names(&self.0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::process::CommandExt as _;
+    use std::process::Command;
+
+    use super::*;
+
+    #[tokio::test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
+    async fn a_group_has_not_settled_if_its_listing_lacks_a_child() {
+        let mut shell = Command::new("sh")
+            .args(["-c", "x=$(exec sleep 60)"])
+            .process_group(0)
+            .spawn()
+            .expect("there is a shell");
+        let group = Group::led_by(Pid::from_child(&shell));
+        let mut members = loop {
+            let members = group.running();
+            assert!(!members.is_empty(), "it has not settled in 60 s");
+            let has_child = members.values().any(|it| it.name == "sleep");
+            if has_child && without_readers_if_settled(group, &members).as_ref() == Some(&members) {
+                break members;
+            }
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        };
+        members.retain(|pid, _| *pid == group.leader());
+        let unchecked = without_readers(&members);
+        let checked = without_readers_if_settled(group, &members);
+        group.send(Signal::KILL);
+        shell.wait().expect("it ends");
+        assert!(unchecked.is_empty(), "the shell looks like a reader");
+        assert_eq!(checked, None);
     }
 }
