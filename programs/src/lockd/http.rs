@@ -63,6 +63,11 @@ pub(super) trait Site: Send + Sync + 'static {
         false
     }
 
+    /// Whether a connection stays open when it has been idle for long.
+    fn keeps_dormant_connections(&self) -> bool {
+        true
+    }
+
     /// Admits a connection from `who`, which may be as old as `since`. None closes it.
     fn connect(&self, stream: &Stream, who: String, since: Instant) -> Option<Self::Connection>;
 

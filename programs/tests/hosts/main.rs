@@ -29,7 +29,7 @@ const AT_ONCE: usize = 10;
 /// The name of a test, and its function.
 type Scenario = (&'static str, fn());
 
-const SCENARIOS: [Scenario; 55] = [
+const SCENARIOS: [Scenario; 56] = [
     (
         "a_restart_of_both_servers_keeps_the_records_of_jobs",
         routine::both_restart,
@@ -225,6 +225,10 @@ const SCENARIOS: [Scenario; 55] = [
     (
         "a_survivor_serves_the_connections_that_are_older_than_the_outage",
         mute::survivor,
+    ),
+    (
+        "a_survivor_serves_an_http_client_that_has_paused_for_30_seconds",
+        mute::dormant,
     ),
     (
         "the_python_example_repeats_a_refused_wait_at_the_survivor",

@@ -4,7 +4,7 @@
 
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use lockservice::{Clerk, Servers};
 use lockservice_test_support::launch::wait_for_log;
@@ -150,6 +150,21 @@ pub(crate) fn survivor() {
         lan.detach(Host::A);
         let served = timeout(LONG, lock_impatiently(&clerk)).await;
         served.expect("a caller that repeats no request is served");
+    });
+}
+
+/// A pool reconnects if its idle connection was closed, and a new connection is a contact.
+pub(crate) fn dormant() {
+    let lan = pair();
+    lan.visit(Host::C, async || {
+        let begun = Instant::now();
+        io::read_to_string(http_connection(Host::B)).expect("the server closes it");
+        assert!(begun.elapsed() >= Duration::from_secs(30));
+        lan.detach(Host::A);
+        wait_for_log(lan.server(Host::B), "standalone").await;
+        let mut http = unused_connection(Host::B);
+        send_acquire(&mut http, Host::B, "name=contended&lease=60s");
+        assert_eq!(read_status(&mut http), "200");
     });
 }
 

@@ -120,6 +120,13 @@ impl http::Site for Locks {
         self.gateway.infers_isolation()
     }
 
+    /// [M15] After a failover, a request on an old connection is refused, and one on a new
+    /// connection is served. Closing only then is too late: a server that is cut off would close
+    /// too, and its clients would not notice until their next request fails.
+    fn keeps_dormant_connections(&self) -> bool {
+        !self.gateway.infers_isolation()
+    }
+
     fn connect(&self, stream: &Stream, who: String, since: Instant) -> Option<GatewayConnection> {
         let mut connection = self.gateway.connect(stream, who)?;
         connection.note_handshake(since);

@@ -2,7 +2,7 @@
 //!
 //! A request fails if it crosses a close that its client did not expect, and most clients repeat no
 //! POST. So an old connection ends only after a response that says so, and an idle one only after
-//! the usual pools have given it up.
+//! the usual pools have given it up, unless its site keeps no dormant connections.
 //!
 //! A connection outlives its handshake, so the client's certificate is checked again before each
 //! request, and while it waits.
@@ -85,16 +85,21 @@ pub(super) async fn answer_all<S: Site>(
         let is_last = slot.is_wanted() || opened.elapsed() >= MAX_AGE;
         Ok::<_, Infallible>(if is_last { closing(answer) } else { answer })
     };
+    let idle_timeout = if site.keeps_dormant_connections() {
+        IDLE_TIMEOUT
+    } else {
+        DORMANT_AFTER
+    };
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())
-        .header_read_timeout(IDLE_TIMEOUT);
+        .header_read_timeout(idle_timeout);
     let serving = http.serve_connection(TokioIo::new(turns.watch(stream)), service_fn(answer));
     // hyper has one timeout for all headers, and none for a client that reads no responses. Only
     // such a client can outlast this sum.
     let overdue = async {
         sleep(FIRST_REQUEST_TIMEOUT).await;
         if has_request.load(Ordering::Relaxed) {
-            sleep(MAX_AGE + IDLE_TIMEOUT + BODY_TIMEOUT + S::LONGEST_ANSWER).await;
+            sleep(MAX_AGE + idle_timeout + BODY_TIMEOUT + S::LONGEST_ANSWER).await;
         }
     };
     let served = tokio::select! {
