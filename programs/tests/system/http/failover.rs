@@ -1,10 +1,11 @@
 //! What a client notices when the server is lost that it has used.
 
+use lockservice::testkit::wait_until;
 use rustix::process::Signal;
 use tokio::io::AsyncReadExt as _;
 
 use super::api::Api;
-use crate::support::group::Group;
+use crate::support::group::{Group, TIMEOUT};
 
 /// Also a request that waits at another server goes on.
 #[tokio::test]
@@ -77,11 +78,27 @@ async fn a_request_that_waits_survives_the_loss_of_the_primary() {
     assert!(first < second, "they get it in their order");
 }
 
+/// The backup's last probe of its start can arrive when the pair is whole, and the primary then
+/// probes in turn. A connection from before a hang does not show that the peer's host is reachable.
+async fn wait_until_no_probe_is_open(api: &Api) {
+    // The backup relays this request on a connection that is newer than its probe.
+    api.open(1, "lease=1h").await;
+    // The primary keeps that connection, and the backup the replication stream.
+    for server in 0..api.group.size() {
+        let has_one = async || {
+            let metrics = api.group.get(server, "/metrics").await.body;
+            metrics.contains("lockd_connections{purpose=\"server\"} 1.0\n")
+        };
+        wait_until("the peer has one connection", TIMEOUT, has_one).await;
+    }
+}
+
 /// The hung server's host accepts the probe's connection, so the other server is not cut off.
 #[tokio::test]
 async fn a_request_in_flight_needs_no_retry_when_the_other_server_of_a_pair_hangs() {
     for (hung, asked) in [(0, 1), (1, 0)] {
         let api = Api::start(Group::pair()).await;
+        wait_until_no_probe_is_open(&api).await;
         api.group.signal(hung, Signal::STOP);
         let acquire = api.send(asked, "POST /v1/locks/acquire", "", "name=job&lease=30s");
         assert_eq!(acquire.await.expect("it answers").status, 200);
