@@ -50,8 +50,8 @@ async fn reload_on(started: Option<(&ConfigFile, Signal)>) {
         if !changed.is_empty() {
             let changed = changed.join(", ");
             tracing::warn!(
-                "changes in the configuration take effect at the next start: {changed}; run \
-                 `lockd check` before it"
+                "changes in the configuration take effect at the next start: {changed}; before \
+                 it, run `lockd check`, and wait until `lockc status` says whole"
             );
         }
         if logs::set_filter(&now.logs.log_filter) {

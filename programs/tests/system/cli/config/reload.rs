@@ -14,7 +14,8 @@ async fn a_log_filter_applies_on_sighup_and_the_rest_is_named() {
     place.configure("role = 'primary'\nmax-locks = 5\nlisten = 'unix:c'\nlog-filter = 'error'");
     lockd.send(Signal::HUP);
     let pending = "take effect at the next start: listen, max-locks";
-    log_until(&mut lockd, pending).await;
+    let log = log_until(&mut lockd, pending).await;
+    assert!(log.contains("until `lockc status` says whole"), "{log}");
 
     place.configure("role = 'primary'\nmax-locks = 0\nlog-filter = 'info'");
     lockd.send(Signal::HUP);
