@@ -99,8 +99,8 @@ impl Stragglers {
     }
 }
 
-/// Like [`without_readers`], but returns none unless `members` are idle, and are still the whole
-/// `group` once their pipes were read.
+/// Like [`without_readers`], but returns none if one of `members` is busy, or if one seems to be a
+/// reader and `group` has changed meanwhile.
 ///
 /// A listing is not atomic. It can show a parent that already waits for the output of a new child,
 /// but not that child. The parent would then be taken for a reader.
@@ -109,7 +109,8 @@ fn without_readers_if_settled(group: Group, members: &Table) -> Option<Table> {
         return None;
     }
     let others = without_readers(members);
-    (group.running() == *members).then_some(others)
+    let has_reader = others.len() < members.len();
+    (!has_reader || group.running() == *members).then_some(others)
 }
 
 /// Returns `members` without those that read from a pipe, and without their descendants.
@@ -193,7 +194,7 @@ mod tests {
 
     #[tokio::test]
     #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
-    async fn a_group_has_not_settled_if_its_listing_lacks_a_child() {
+    async fn no_reader_is_spared_by_a_listing_that_lacks_a_child() {
         let mut shell = Command::new("sh")
             .args(["-c", "x=$(exec sleep 60)"])
             .process_group(0)
@@ -216,5 +217,7 @@ mod tests {
         shell.wait().expect("it ends");
         assert!(unchecked.is_empty(), "the shell looks like a reader");
         assert_eq!(checked, None);
+        // The shell has no pipe now. Without a reader, an outdated listing delays nothing.
+        assert_eq!(without_readers_if_settled(group, &members), Some(members));
     }
 }
