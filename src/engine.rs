@@ -47,7 +47,7 @@ use self::pair::PairHandle;
 #[cfg(all(feature = "quorum", feature = "testkit"))]
 pub use self::quorum::simulated;
 #[cfg(feature = "quorum")]
-pub(crate) use self::quorum::{MemberConfig, QuorumHandle, Storage};
+pub(crate) use self::quorum::{DataDirState, MemberConfig, QuorumHandle, Storage};
 pub(crate) use self::requests::Requests;
 #[cfg(feature = "testkit")]
 pub(crate) use self::task_group::TaskGroup;

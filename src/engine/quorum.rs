@@ -65,7 +65,7 @@ use self::metadata::ClusterIdentity;
 use self::raft::Consensus;
 use self::raft_state::{Addresses, RaftState};
 use self::status::Replicas;
-pub(crate) use self::storage::Storage;
+pub(crate) use self::storage::{DataDirState, Storage};
 use super::inbox::ClientInbox;
 use super::requests::Requests;
 use super::{Dialer, EngineFailure, QuotaTable, WallClock, task};

@@ -2,6 +2,7 @@
 
 mod builder;
 
+use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use tokio::task::spawn_blocking;
 pub use self::builder::MemberBuilder;
 use super::{BindError, Observer, Server, Trust, listen};
 use crate::config::{Limits, Timing};
-use crate::engine::{EngineConfig, MemberConfig, Storage, WallClock};
+use crate::engine::{DataDirState, EngineConfig, MemberConfig, Storage, WallClock};
 use crate::transport::{Addr, Network, SystemNetwork};
 
 /// The options of a member, for the programs and tests.
@@ -67,11 +68,9 @@ impl MemberOptions {
     /// could not reach the address.
     pub fn check(&self) -> Result<bool, BindError> {
         reachable(self.advertise.as_ref().unwrap_or(&self.listen))?;
-        let belongs = Storage::check(&self.data_dir).map_err(|error| BindError::Data {
-            reason: error.to_string(),
-        })?;
-        self.may_bootstrap(belongs == Some(true))?;
-        Ok(belongs.is_none())
+        let state = Storage::check(&self.data_dir).map_err(data_error)?;
+        self.may_bootstrap(state == DataDirState::InCluster)?;
+        Ok(state == DataDirState::New)
     }
 
     /// Whether the member may initialize a cluster. Once it `belongs` to one, its list follows the
@@ -95,6 +94,12 @@ fn reachable(address: &Addr) -> Result<(), BindError> {
     Ok(())
 }
 
+/// The error for a data directory that cannot be used.
+fn data_error(cause: impl fmt::Display) -> BindError {
+    let reason = cause.to_string();
+    BindError::Data { reason }
+}
+
 impl Server {
     /// Opens the data directory of a member, and binds its address.
     ///
@@ -108,13 +113,19 @@ impl Server {
     /// Safe: the address is free again.
     #[doc(hidden)]
     pub async fn bind_member(options: MemberOptions) -> Result<Self, BindError> {
+        // A list that suits only an existing cluster is checked before any file is created. The
+        // files of a refused start as root would keep the service's own user out.
+        if options.may_bootstrap(false).is_err() {
+            let options = options.clone();
+            let checked = spawn_blocking(move || options.check()).await;
+            checked.map_err(data_error)??;
+        }
         let path = options.data_dir.clone();
         let observer = Observer::default();
         let opening = async {
             let metrics = observer.metrics().clone();
             let opened = spawn_blocking(move || Storage::open(&path, &metrics)).await;
-            let opened = opened.map_err(|panic| panic.to_string())?;
-            opened.map_err(|error| error.to_string())
+            opened.map_err(data_error)?.map_err(data_error)
         };
         Self::bind_with(options, observer.clone(), opening).await
     }
@@ -126,14 +137,14 @@ impl Server {
         options: MemberOptions,
         disk: &super::simulated::SimulatedDisk,
     ) -> Result<Self, BindError> {
-        let opening = async { Storage::simulated(disk).map_err(|error| error.to_string()) };
+        let opening = async { Storage::simulated(disk).map_err(data_error) };
         Self::bind_with(options, Observer::default(), opening).await
     }
 
     async fn bind_with(
         options: MemberOptions,
         observer: Observer,
-        opening: impl Future<Output = Result<Storage, String>>,
+        opening: impl Future<Output = Result<Storage, BindError>>,
     ) -> Result<Self, BindError> {
         let limits = options.limits.within_memory();
         let network = options.trust.over(options.network.clone(), None);
@@ -141,8 +152,7 @@ impl Server {
         let local = listener.local_addr();
         let address = options.advertise.clone().unwrap_or(local);
         reachable(&address)?;
-        let storage = opening.await;
-        let storage = storage.map_err(|reason| BindError::Data { reason })?;
+        let storage = opening.await?;
         let bootstrap = options.may_bootstrap(storage.belongs_to_cluster())?;
         Ok(Self {
             me: None,

@@ -56,6 +56,17 @@ pub(super) struct MemberDir {
     snapshots: SnapshotStore,
 }
 
+/// What [`Storage::check`] finds in a data directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DataDirState {
+    /// No server has used it.
+    New,
+    /// Its server has neither initialized nor joined a cluster.
+    WithoutCluster,
+    /// Its server is, or has been, a member of a cluster.
+    InCluster,
+}
+
 /// Why a data directory could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OpenError {
@@ -84,13 +95,15 @@ impl Storage {
         )
     }
 
-    /// Checks the data directory `path` and its log, and changes nothing. Returns none if the
-    /// directory is new, and otherwise whether it belongs to a cluster.
-    pub(crate) fn check(path: &Path) -> Result<Option<bool>, OpenError> {
+    /// Checks the data directory `path` and its log, and changes nothing.
+    pub(crate) fn check(path: &Path) -> Result<DataDirState, OpenError> {
         let Some(identity) = disk::DataDir::check(path)? else {
-            return Ok(None);
+            return Ok(DataDirState::New);
         };
-        Ok(Some(decode_metadata(path, &identity)?.identity.is_some()))
+        Ok(match decode_metadata(path, &identity)?.identity {
+            None => DataDirState::WithoutCluster,
+            Some(_) => DataDirState::InCluster,
+        })
     }
 
     /// Whether the member has initialized or joined a cluster.

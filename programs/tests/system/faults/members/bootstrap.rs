@@ -64,17 +64,24 @@ async fn a_list_of_two_or_four_starts_a_member_and_no_new_server() {
     cluster.lockc(&["lock", "a"]).assert().code(1);
 
     let servers = format!("--servers={}", cluster.servers_of(&[0, 1, 2, 3]));
-    let run = async |command: &[&str], member| {
+    let run = async |cluster: &Cluster, command: &[&str], member| {
         let data = format!("--data-dir={}", cluster.data_dir(member).display());
         let listen = format!("--listen={}", cluster.address(member));
         let lockd = Launch::lockd(command).args(["--bootstrap", &servers, &data, &listen]);
         lockd.run(cluster.path()).await
     };
-    assert_eq!(run(&["check", "member"], 0).await.0, Some(0));
-    // The second round finds an identity, which belongs to no cluster.
-    for command in [&["check", "member"][..], &["member"]].repeat(2) {
-        let (code, said) = run(command, 3).await;
-        assert!(code == Some(2) && said.contains("found 4"), "{said}");
+    assert_eq!(run(&cluster, &["check", "member"], 0).await.0, Some(0));
+    for has_identity in [false, true] {
+        if has_identity {
+            // Nobody adds this server, so it belongs to no cluster.
+            bootstrap(&mut cluster, 3, &[1, 2, 3]).await;
+            cluster.kill(3);
+        }
+        for command in [&["check", "member"][..], &["member"]] {
+            let (code, said) = run(&cluster, command, 3).await;
+            assert!(code == Some(2) && said.contains("found 4"), "{said}");
+            assert_eq!(cluster.data_dir(3).join("identity").exists(), has_identity);
+        }
     }
 }
 
