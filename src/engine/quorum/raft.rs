@@ -50,7 +50,7 @@ use super::disk::{LogWriter, Recovered, SnapshotFile, SnapshotStore};
 use super::entry::Membership;
 use super::link::{Link, LinkConfig, Links};
 use super::protocol::{
-    Append, Appended, Ballot, Installed, Transfer, Transferred, Unanswered, Vote,
+    Append, Appended, Ballot, Installed, Position, Transfer, Transferred, Unanswered, Vote,
 };
 use super::raft_state::{RaftRole, RaftState};
 use crate::administration::MemberInfo;
@@ -386,10 +386,28 @@ impl Consensus {
         if file.at().term > leader.term.0 {
             return Err(Unanswered);
         }
+        self.truncate_conflict(leader, file.at().into()).await?;
         let snapshot = snapshot_of(file).map_err(|_| Unanswered)?;
         let installed = self.raft.install_full_snapshot(leader.into(), snapshot);
         let installed = installed.await.map_err(|_| Unanswered)?;
         Ok(Installed::Done(installed.vote.into()))
+    }
+
+    /// Truncates the log from the index of `last` on, if it has another entry there and `leader` is
+    /// not outdated.
+    ///
+    /// openraft's installation would truncate back to the commit index, which after a restart is
+    /// only that of this member's own snapshot. A crash before the new snapshot is published would
+    /// then lose committed entries.
+    async fn truncate_conflict(&self, leader: Vote, last: Position) -> Result<(), Unanswered> {
+        let answer = self.raft.append_entries(AppendEntriesRequest {
+            vote: leader.into(),
+            prev_log_id: Some(last.into()),
+            entries: Vec::new(),
+            leader_commit: None,
+        });
+        // A conflict is expected, and the installation reports a higher vote itself.
+        answer.await.map(drop).map_err(|_| Unanswered)
     }
 }
 

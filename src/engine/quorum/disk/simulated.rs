@@ -10,6 +10,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 pub(crate) use self::writer::SimulatedWriter;
+use super::names::snapshot_position;
 use super::{Disk, DiskError, DiskFile, DiskId, Identity};
 use crate::engine::task;
 
@@ -28,6 +29,8 @@ pub enum Fault {
     Fails,
     /// From now on there is no space for new or longer files.
     Full,
+    /// The operation fails, and so do all later ones. The disk stays as a crash would leave it.
+    Crashes,
 }
 
 /// Which unsynced changes of file names survive a power failure.
@@ -74,6 +77,8 @@ struct Files {
     durable_names: BTreeMap<String, usize>,
     operations: usize,
     fault: Option<(usize, Fault)>,
+    /// How many operations of the next publication of a snapshot succeed before a crash.
+    crash_in_publication: Option<usize>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -111,8 +116,18 @@ impl Files {
             Some((at, Fault::Full)) if at <= self.operations && needs_space => {
                 Err(io::ErrorKind::StorageFull.into())
             }
+            _ if self.has_crashed() => Err(io::Error::other("simulated")),
             _ => Ok(()),
         }
+    }
+
+    const fn has_crashed(&self) -> bool {
+        matches!(self.fault, Some((at, Fault::Crashes)) if at <= self.operations)
+    }
+
+    const fn repair(&mut self) {
+        self.fault = None;
+        self.crash_in_publication = None;
     }
 }
 
@@ -232,6 +247,18 @@ impl SimulatedDisk {
         self.files().fault = Some((operation, fault));
     }
 
+    /// Lets the disk crash after `operations`, counted from just before the rename that next
+    /// publishes a snapshot.
+    pub fn crash_in_publication(&self, operations: usize) {
+        self.files().crash_in_publication = Some(operations);
+    }
+
+    /// Whether an operation has met [`Fault::Crashes`].
+    #[must_use]
+    pub fn has_crashed(&self) -> bool {
+        self.files().has_crashed()
+    }
+
     /// Starts or ends a stall, during which syncs of files block.
     pub fn stall(&self, is_wanted: bool) {
         let stall = self.stall.0.lock();
@@ -293,7 +320,7 @@ impl SimulatedDisk {
             (Names::Lost | Names::LastKept, _) => {}
         }
         current.clone_from(durable);
-        files.fault = None;
+        files.repair();
     }
 
     /// The names of all files.
@@ -313,7 +340,7 @@ impl SimulatedDisk {
 
     /// Ends all faults.
     pub fn repair(&self) {
-        self.files().fault = None;
+        self.files().repair();
     }
 
     /// Removes a file directly, bypassing the server and any injected fault.
@@ -357,6 +384,11 @@ impl Disk for SimulatedDisk {
 
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
         let mut files = self.files();
+        if snapshot_position(to).is_some()
+            && let Some(operations) = files.crash_in_publication.take()
+        {
+            files.fault = Some((files.operations + operations + 1, Fault::Crashes));
+        }
         files.next(false).map_err(named(from))?;
         let node = files.names.remove(from).expect("it exists");
         files.names.insert(to.to_owned(), node);

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use tracing::Level;
 
 use crate::config::MAX_PAYLOAD_BYTES;
+use crate::engine::quorum::Storage;
 use crate::engine::quorum::disk::simulated::Fault;
-use crate::engine::quorum::entry::Membership;
+use crate::engine::quorum::entry::{Entry, Membership};
 use crate::engine::quorum::link::Client;
 use crate::engine::quorum::protocol::{
     Append, Appended, Installed, Position, SnapshotMeta, SnapshotPart, Unanswered, Vote,
@@ -91,7 +92,30 @@ impl Follower {
             chunk: postcard::to_stdvec(&chunk).unwrap().into(),
             is_last: true,
         };
-        self.client.install(without_deadline(), part).await.unwrap()
+        let installed = self.client.install(without_deadline(), part).await;
+        installed.unwrap_or(Err(Unanswered))
+    }
+
+    /// Appends blank entries up to the index `last`, as the leader of term 20.
+    async fn append_through(&self, last: u64) {
+        let previous = *self.stored_log().last().unwrap();
+        let positions = (previous.index + 1..=last).map(|index| at(20, index));
+        let append = Append {
+            leader: self.vote(20),
+            previous: Some(previous),
+            entries: positions.map(|at| (at, Entry::Blank.encode())).collect(),
+            committed: None,
+        };
+        let appended = self.client.append(without_deadline(), append).await;
+        assert_eq!(appended.unwrap(), Ok(Appended::Done));
+    }
+
+    /// The entries with which the member would start.
+    fn stored_log(&self) -> Vec<Position> {
+        let disk = self.member.disk.copy();
+        disk.repair();
+        let (recovered, _) = Storage::simulated(&disk).unwrap().log;
+        recovered.entries.iter().map(|it| it.at.into()).collect()
     }
 
     fn snapshot_files(&self) -> Vec<String> {
@@ -145,4 +169,32 @@ async fn a_snapshot_of_a_later_term_than_its_senders_is_refused() {
     let before = follower.applied().await;
     assert_eq!(follower.install(20, at(21, 1_000)).await, Err(Unanswered));
     assert_eq!(follower.applied().await, before);
+}
+
+/// The follower cannot know which of these entries are committed.
+#[tokio::test(start_paused = true)]
+async fn a_crash_before_a_snapshot_is_published_keeps_the_entries_before_the_conflict() {
+    let follower = Follower::start().await;
+    follower.append_through(100).await;
+    follower.member.disk.crash_in_publication(0);
+    assert_eq!(follower.install(21, at(21, 80)).await, Err(Unanswered));
+    assert_eq!(follower.stored_log().last(), Some(&at(20, 79)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_snapshot_of_a_deposed_leader_truncates_nothing() {
+    let follower = Follower::start().await;
+    follower.append_through(100).await;
+    let done = Ok(Installed::Done(follower.vote(20)));
+    assert_eq!(follower.install(19, at(19, 80)).await, done);
+    assert_eq!(follower.stored_log().last(), Some(&at(20, 100)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_keeps_the_entries_that_continue_it() {
+    let follower = Follower::start().await;
+    follower.append_through(100).await;
+    follower.install(21, at(20, 80)).await.unwrap();
+    assert_eq!(follower.applied().await, (80, 80));
+    assert_eq!(follower.stored_log().last(), Some(&at(20, 100)));
 }
