@@ -15,13 +15,17 @@ use crate::administration::MemberInfo;
 use crate::types::{MemberId, Term};
 
 impl Consensus {
-    /// Begins a handover to `to`.
+    /// Begins a handover to `to`, if this member leads.
     pub(in crate::engine::quorum) async fn hand_over(&self, to: MemberId) -> Result<(), Stopped> {
         if to == self.me {
             return Ok(());
         }
-        let term = self.own().await?.vote.term;
-        self.handed_over.store(term.0, Ordering::Relaxed);
+        // A candidate must not mark its term: if it then won, it would send no heartbeats.
+        let vote = self.own().await?.vote;
+        if !(vote.is_elected && vote.candidate == self.me) {
+            return Ok(());
+        }
+        self.handed_over.store(vote.term.0, Ordering::Relaxed);
         Ok(self.raft.trigger().transfer_leader(to).await?)
     }
 

@@ -14,7 +14,7 @@ use tracing::Level;
 
 use super::super::log_store::LogStore;
 use super::super::types::entry_of;
-use super::super::{Consensus, RaftState};
+use super::super::{Consensus, RaftRole, RaftState};
 use super::network::link_config;
 use super::store::{drive, vote};
 use crate::engine::quorum::Storage;
@@ -95,13 +95,13 @@ async fn a_candidate_that_disconnects_causes_no_error_in_the_log() {
     assert_eq!(errors.text(), "");
 }
 
-/// Returns the disk of member 1 of three, which says that this member has won term 1.
-async fn disk_of_a_leader() -> SimulatedDisk {
+/// Returns the disk of member 1, which says that this member has won term 1 among these voters.
+async fn disk_of_a_leader<const N: usize>(voters: [u32; N]) -> SimulatedDisk {
     let disk = SimulatedDisk::new(1);
     let (recovered, writer) = Storage::simulated(&disk).unwrap().log;
     let mut log = LogStore::new(recovered, writer, store_on(&disk)).unwrap();
     log.save_vote(&vote(1, 1, true).into()).await.unwrap();
-    let ids = [1, 2, 3].map(MemberId);
+    let ids = voters.map(MemberId);
     let members = ids.map(|id| (id, format!("memory:{id}").parse().unwrap()));
     let membership = Entry::Membership(Membership {
         voters: vec![ids.into()],
@@ -115,12 +115,35 @@ async fn disk_of_a_leader() -> SimulatedDisk {
 /// A higher term would depose its successor, as soon as the two meet.
 #[tokio::test(start_paused = true)]
 async fn a_restarted_leader_starts_no_election_without_pre_votes() {
-    let (_consensus, state) = start(&disk_of_a_leader().await).await;
+    let (_consensus, state) = start(&disk_of_a_leader([1, 2, 3]).await).await;
     sleep(Duration::from_secs(30)).await;
     let state = state.borrow().clone();
     assert!(state.membership.votes(MemberId(1)), "{state:?}");
     assert_eq!(state.term, Term(1), "it has stood for election");
     assert_eq!(state.leader, None);
+}
+
+/// A leader that is asked to stop may have lost its term, and stand again, before it hands over.
+#[tokio::test(start_paused = true)]
+async fn a_handover_of_a_candidate_does_not_end_the_term_that_it_may_win() {
+    let (consensus, mut state) = start(&disk_of_a_leader([1, 2, 3]).await).await;
+    consensus.raft.trigger().elect(false).await.unwrap();
+    state.wait_for(|it| it.term == Term(2)).await.unwrap();
+    consensus.hand_over(MemberId(2)).await.unwrap();
+    assert!(!consensus.has_handed_over(Term(2)));
+}
+
+/// A leader counts itself in the majority, which with one voter needs nobody else.
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_has_voted_in_a_later_term_does_not_confirm_itself() {
+    let (consensus, mut state) = start(&disk_of_a_leader([1]).await).await;
+    let elected = state.wait_for(|it| it.role == RaftRole::Leader).await;
+    let term = elected.unwrap().term;
+    assert!(consensus.confirm(term).await);
+    let last = Position { term, index: 99 };
+    let candidacy = Candidacy::new(Term(term.0 + 1), MemberId(2), Some(last));
+    assert!(consensus.vote(candidacy).await.unwrap().is_granted);
+    assert!(!consensus.confirm(term).await);
 }
 
 /// A connection's task polls each handler in the order of arrival only the first time.
