@@ -3,10 +3,15 @@
 #[path = "../../../../tests/library/file_calls.rs"]
 mod file_calls;
 
+use std::fs;
+use std::time::Duration;
+
+use lockservice::testkit::wait_until;
 use lockservice_test_support::launch::Launch;
 use lockservice_test_support::testbed::Testbed;
 
 use self::file_calls::MARKER;
+use crate::support::preload::compile;
 
 /// Starts a member. Neither its data directory nor the parent of that exists yet.
 async fn start() -> Testbed {
@@ -67,4 +72,25 @@ async fn the_log_is_synced_before_the_reply() {
         "sync new/data/log-00000001",
     ];
     assert_sequence(&calls, &expected);
+}
+
+#[tokio::test]
+async fn a_failed_sync_of_the_log_grants_nothing_and_ends_the_member() {
+    let mut bed = Testbed::on_sockets(&["only-member"]);
+    let lockd = Launch::lockd(["member", "--data-dir", "data", "--listen", &bed.list()]).env(
+        "LD_PRELOAD",
+        compile(&bed, include_str!("matrix/faulty_disk.c")),
+    );
+    bed.serve(0, lockd).await;
+    bed.lockc(&["members", "init"]).assert().code(0);
+    let clerk = bed.clerk().await;
+    assert_eq!(clerk.lock("before").await, Ok(true));
+    // The length of the fault file is the errno with which a sync fails, and 5 is EIO.
+    fs::write(bed.path().join("fault"), [0; 5]).expect("it is written");
+    let limit = Duration::from_mins(1);
+    tokio::select! {
+        Ok(reply) = clerk.lock("after") => panic!("the member has replied {reply}"),
+        () = wait_until("the member exits", limit, async || !bed.is_running(0)) => {}
+    }
+    assert!(bed.log(0).contains("Input/output error"), "{}", bed.log(0));
 }
