@@ -44,10 +44,10 @@ pub use self::now::Now;
 use self::overload::OverloadControl;
 pub(crate) use self::pair::IsolationAddresses;
 use self::pair::PairHandle;
-#[cfg(all(feature = "quorum", feature = "testkit"))]
-pub use self::quorum::simulated;
 #[cfg(feature = "quorum")]
 pub(crate) use self::quorum::{DataDirState, MemberConfig, QuorumHandle, Storage};
+#[cfg(all(feature = "quorum", feature = "testkit"))]
+pub use self::quorum::{durability, simulated};
 pub(crate) use self::requests::Requests;
 #[cfg(feature = "testkit")]
 pub(crate) use self::task_group::TaskGroup;

@@ -44,7 +44,7 @@ pub use self::member::{MemberBuilder, MemberOptions};
 pub use crate::config::{Limits, Quotas, Timing};
 #[cfg(all(feature = "quorum", feature = "testkit"))]
 #[doc(hidden)]
-pub use crate::engine::simulated;
+pub use crate::engine::{durability, simulated};
 
 use self::accept::Acceptor;
 #[doc(hidden)]

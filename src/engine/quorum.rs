@@ -27,6 +27,8 @@ mod compaction;
 mod core;
 pub(crate) mod disk;
 mod driver;
+#[cfg(feature = "testkit")]
+pub mod durability;
 mod entry;
 mod latency;
 mod link;

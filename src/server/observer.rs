@@ -134,6 +134,23 @@ impl Observer {
         status.await
     }
 
+    /// Lets `ledger` note the promises that a member relies on, from its start until it stops.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe.
+    #[cfg(all(feature = "quorum", feature = "testkit"))]
+    pub async fn record_promises(self, ledger: super::durability::Ledger) {
+        self.started().await;
+        let recording = self.shared().and_then(|shared| match &shared.engine {
+            crate::engine::Engine::Quorum(member) => Some(ledger.record(member)),
+            crate::engine::Engine::Pair(_) => None,
+        });
+        if let Some(recording) = recording {
+            recording.await;
+        }
+    }
+
     /// What the clients of each identity use, and what they may use. Empty if the server does not
     /// run, or has no access policy.
     ///

@@ -266,6 +266,11 @@ impl Context {
         self.0.violations.borrow().clone()
     }
 
+    /// Fails with the first violation.
+    pub(crate) fn check_violations(&self) -> Result<(), String> {
+        self.violations().into_iter().next().map_or(Ok(()), Err)
+    }
+
     pub(crate) fn set_end(&self, end: FinalState) {
         self.0.end.replace(Some(end));
     }

@@ -26,6 +26,7 @@ pub(crate) const SMALL_LOG_BYTES: u64 = 8 << 10;
 
 /// The network and the disks of a cluster while nothing fails.
 #[derive(Debug, Clone, Copy)]
+#[expect(clippy::struct_excessive_bools, reason = "each is drawn by itself")]
 pub(crate) struct Conditions {
     /// Between two members.
     pub(crate) round_trip: Duration,
@@ -39,6 +40,8 @@ pub(crate) struct Conditions {
     pub(crate) log_bytes: u64,
     /// Whether one member cannot dial the others, as behind a firewall.
     pub(crate) has_one_way_member: bool,
+    /// Whether the cluster begins with one member, to which the others are added.
+    pub(crate) grows_from_one: bool,
     /// Whether the cluster becomes whole between any two faults.
     pub(crate) repairs_each_fault: bool,
 }
@@ -52,6 +55,7 @@ impl Conditions {
             election_timeout: None,
             log_bytes: LOG_BYTES,
             has_one_way_member: false,
+            grows_from_one: false,
             repairs_each_fault: false,
         }
     }
@@ -64,6 +68,7 @@ impl Conditions {
             is_uneven: rng.one_in(2),
             log_bytes: rng.pick(&[LOG_BYTES, SMALL_LOG_BYTES, SMALL_LOG_BYTES / 2]),
             has_one_way_member: rng.one_in(5),
+            grows_from_one: rng.one_in(3),
             ..Self::new(round_trip, sync)
         }
     }

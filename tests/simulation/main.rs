@@ -50,7 +50,7 @@ use rustix::process::geteuid;
 use self::clients::Workload;
 use self::fault_scheduler::{FaultPlan, ServerFaults};
 use self::liveness::{Conditions, SMALL_LOG_BYTES};
-use self::members::{EVENTS, Event, Members};
+use self::members::{EVENTS, Event, Members, Step};
 use self::owners::Owners;
 use self::reached::{Reached, State};
 use self::rng::Rng;
@@ -324,6 +324,35 @@ fn interrupted_snapshots_break_no_promise_of_a_cluster() {
     let expected = [State::InstalledSnapshot, State::InterruptedSnapshot];
     simulate_reaching(0..3, &expected, |seed| {
         aimed(&[Event::SnapshotInterrupted], SMALL_LOG_BYTES, 8, seed)
+    });
+}
+
+#[test]
+fn crashes_in_installations_break_no_promise_of_a_cluster() {
+    let mut expected = Step::ALL.map(State::CrashedAfter).to_vec();
+    expected.push(State::CrashedOverConflictAfter(Step::Truncated));
+    expected.push(State::CheckedStart);
+    simulate_reaching(0..3, &expected, |seed| {
+        let events = &[Event::InstallationCrashesOverTail];
+        let mut spec = aimed(events, SMALL_LOG_BYTES, 5, seed);
+        // A large state would put off the snapshot until the log is past the tail.
+        spec.plan.ballast = 0;
+        spec
+    });
+}
+
+#[test]
+fn changes_of_its_size_break_no_promise_of_a_cluster() {
+    const EVENTS: &[Event] = &[Event::Resized, Event::AllLosePower];
+    let expected = [
+        State::Grown,
+        State::Shrunk,
+        State::StaleMembershipInSnapshot,
+    ];
+    simulate_reaching(0..2, &expected, |seed| {
+        let mut conditions = Conditions::new(0, 0);
+        conditions.grows_from_one = true;
+        repeating(EVENTS, conditions, 4, seed)
     });
 }
 

@@ -5,24 +5,30 @@
 //! faults: they overlap, and often leave no majority for a while.
 
 mod commands;
+mod installations;
+mod resizing;
 mod snapshots;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use futures::future::join_all;
 use lockservice::administration::{self, Client, Refused};
 use lockservice::rpc::without_deadline;
 use lockservice::server::MemberOptions;
+use lockservice::server::durability::{Ledger, Stored};
 use lockservice::server::simulated::{Fault, Names, SimulatedDisk};
-use lockservice::transport::Servers;
-use lockservice::types::{MemberId, ServerId};
+use lockservice::transport::{Addr, Servers};
+use lockservice::types::{LockName, MemberId, ServerId};
 use lockservice::{Clerk, Server};
 use tokio::sync::Semaphore;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, timeout};
 
+pub(crate) use self::installations::Step;
 use super::context::{Context, HostAction, TIMEOUT, pass};
 use super::fault_scheduler::mend;
 use super::liveness::{self, Conditions};
@@ -37,6 +43,12 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a client may be without an answer when the leader hangs or is cut off.
 const LONGEST_GAP: Duration = Duration::from_millis(1_500);
 
+/// How long to try for each step of an aimed fault. Other faults may keep it from happening.
+const STEP_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// How many names of 1 KiB are added to the log at a time.
+const NAMES_IN_ROUND: usize = 4;
+
 /// The members of a cluster, and their disks.
 pub(crate) struct Members {
     slots: RefCell<Vec<Slot>>,
@@ -44,8 +56,12 @@ pub(crate) struct Members {
     conditions: Conditions,
     /// The faults under way.
     faults: RefCell<Vec<JoinHandle<turmoil::Result>>>,
-    /// One member at a time is replaced.
+    /// One member at a time is replaced, and none while the cluster changes its size.
     replacing: Semaphore,
+    /// What each member must start with.
+    ledger: Ledger,
+    /// The step of an installation at which the last crash was aimed.
+    crashed_after: Cell<Option<Step>>,
     rng: RefCell<Rng>,
 }
 
@@ -84,6 +100,12 @@ pub(crate) enum Event {
     LeaderKeepsTail,
     /// It needs a snapshot, and a fault hits that.
     SnapshotInterrupted,
+    /// It needs a snapshot, and crashes between two durable steps of the installation.
+    InstallationCrashes,
+    /// The same for a leader whose log conflicts with that snapshot.
+    InstallationCrashesOverTail,
+    /// The cluster shrinks to one or three members, and grows again.
+    Resized,
     /// Two administrators transfer the leadership or remove members at once.
     TwoCommands,
 }
@@ -110,6 +132,11 @@ pub(crate) const EVENTS: &[Event] = &[
     Event::SnapshotInterrupted,
     Event::SnapshotInterrupted,
     Event::SnapshotInterrupted,
+    Event::InstallationCrashes,
+    Event::InstallationCrashesOverTail,
+    Event::InstallationCrashesOverTail,
+    Event::Resized,
+    Event::Resized,
     Event::TwoCommands,
     Event::TwoCommands,
 ];
@@ -130,6 +157,8 @@ impl Members {
             conditions,
             faults: RefCell::default(),
             replacing: Semaphore::new(1),
+            ledger: Ledger::default(),
+            crashed_after: Cell::new(None),
             rng: RefCell::new(rng),
         })
     }
@@ -155,12 +184,15 @@ impl Members {
             }
             options.trust.access = Some(super::access());
             let disk = members.disk(me);
+            members.check_start(context, &disk);
+            let ledger = members.ledger.clone();
             let gateways = context.gateways();
             let replicas = (!members.events.is_empty()).then(|| context.replicas());
             async move {
                 let bound = Server::bind_simulated(options, &disk).await;
                 let server = bound.map_err(|error| error.to_string())?;
                 gateways.publish(me, &server);
+                tokio::spawn(server.observer().record_promises(ledger));
                 if let Some(replicas) = replicas {
                     tokio::spawn(replicas.watch(me, server.observer()));
                 }
@@ -169,6 +201,22 @@ impl Members {
             }
             .boxed()
         })
+    }
+
+    /// Checks that a member starts with its last vote, and with each committed entry that it has
+    /// acknowledged.
+    fn check_start(&self, context: &Context, disk: &SimulatedDisk) {
+        let checked = Stored::read(disk).and_then(|stored| {
+            if stored.has_stale_membership() {
+                reached::note(State::StaleMembershipInSnapshot);
+            }
+            self.ledger.check(&stored)
+        });
+        match checked {
+            Ok(true) => reached::note(State::CheckedStart),
+            Ok(false) => {}
+            Err(violation) => context.report_violation(violation),
+        }
     }
 
     pub(crate) fn disk(&self, server: ServerId) -> SimulatedDisk {
@@ -182,20 +230,39 @@ impl Members {
     /// Gives a member that does not run a copy of `backup` as its disk.
     pub(crate) fn restore(&self, server: ServerId, backup: &SimulatedDisk) {
         self.slots.borrow_mut()[server.index()].disk = backup.copy();
+        self.ledger.clear();
     }
 
     /// Begins the cluster.
     pub(crate) async fn form(&self, context: &Context) -> turmoil::Result {
         self.conditions.place(context, &mut self.rng.borrow_mut());
-        let network = context.network("scheduler");
-        let servers = context.servers();
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
-            match administration::form(&network, servers.addresses()).await {
-                Ok(_) => return Ok(()),
-                Err(error) if Instant::now() > deadline => return Err(error.into()),
-                Err(_) => pass(Duration::from_millis(20)).await,
-            }
+        if self.conditions.grows_from_one {
+            return self.grow_from_one(context).await;
+        }
+        initialize(context, context.servers().addresses()).await
+    }
+
+    /// Gives a machine that does not run an empty disk. Returns the id of the old one.
+    fn wipe(&self, server: ServerId) -> MemberId {
+        let new = Slot::new(self.conditions, &mut self.rng.borrow_mut());
+        std::mem::replace(&mut self.slots.borrow_mut()[server.index()], new).id
+    }
+
+    /// The names of a member's snapshots, which sort by their positions.
+    fn snapshot_files(&self, server: ServerId) -> BTreeSet<String> {
+        let names = self.disk(server).names().into_iter();
+        names.filter(|it| it.starts_with("snapshot")).collect()
+    }
+
+    /// Makes calls until each of `servers` has begun or finished another snapshot.
+    async fn fill_logs(&self, clerk: &Clerk, servers: &[ServerId]) {
+        let name = "x".repeat(LockName::MAX_BYTES);
+        let before = servers.iter().map(|id| (*id, self.snapshot_files(*id)));
+        let before: Vec<_> = before.collect();
+        let is_waiting = |(id, files): &(_, _)| self.snapshot_files(*id) == *files;
+        while before.iter().any(is_waiting) {
+            join_all([(); NAMES_IN_ROUND].map(|()| clerk.unlock(&name))).await;
+            pass(Duration::from_millis(50)).await;
         }
     }
 
@@ -222,7 +289,9 @@ impl Members {
     pub(crate) async fn fail(self: &Rc<Self>, context: &Context, rng: &mut Rng) -> turmoil::Result {
         let event = match rng.pick(self.events) {
             // If the leader's disk is lost, only the member that cannot dial may have the log.
-            Event::Replaced if self.conditions.has_one_way_member => Event::TwoCommands,
+            Event::Replaced | Event::Resized if self.conditions.has_one_way_member => {
+                Event::TwoCommands
+            }
             event => event,
         };
         // A restart by another fault would hide that the commands have stopped the cluster.
@@ -338,6 +407,9 @@ impl Episode {
             }
             Event::LeaderKeepsTail => self.keep_tail().await,
             Event::SnapshotInterrupted => self.interrupt_snapshot().await?,
+            Event::InstallationCrashes => self.crash_installation().await,
+            Event::InstallationCrashesOverTail => self.crash_installation_over_tail().await,
+            Event::Resized => self.resize().await?,
             Event::TwoCommands => self.command_twice().await?,
             Event::AllLosePower => {
                 let all = self.context.servers().ids();
@@ -527,22 +599,42 @@ impl Episode {
         let _turn = members.replacing.acquire().await?;
         let server = self.server;
         self.lose_power(server).await;
-        let new = Slot::new(members.conditions, &mut members.rng.borrow_mut());
-        let old = std::mem::replace(&mut members.slots.borrow_mut()[server.index()], new);
-        let remove = async |client: Client| match client.remove(without_deadline(), old.id).await {
-            Ok(Err(Refused::Unknown(_))) => Ok(Ok(())),
-            removed => removed,
-        };
-        ask_leader(&self.context, remove).await?;
+        remove(&self.context, members.wipe(server)).await?;
         self.context.log(format_args!("{server} is removed"));
         self.start_later().await;
-        let address = self.context.servers().address(server).clone();
-        let add = async |client: Client| client.add(without_deadline(), address.clone()).await;
-        ask_leader(&self.context, add).await?;
-        self.context.log(format_args!("{server} is a member again"));
+        add(&self.context, server).await?;
         reached::note(State::ChangedMembers);
         Ok(())
     }
+}
+
+/// Begins a cluster of these servers.
+async fn initialize(context: &Context, founders: &[Addr]) -> turmoil::Result {
+    let network = context.network("scheduler");
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        match administration::form(&network, founders).await {
+            Ok(_) => return Ok(()),
+            Err(error) if Instant::now() > deadline => return Err(error.into()),
+            Err(_) => pass(Duration::from_millis(20)).await,
+        }
+    }
+}
+
+async fn remove(context: &Context, member: MemberId) -> turmoil::Result {
+    let remove = async |client: Client| match client.remove(without_deadline(), member).await {
+        Ok(Err(Refused::Unknown(_))) => Ok(Ok(())),
+        removed => removed,
+    };
+    ask_leader(context, remove).await
+}
+
+async fn add(context: &Context, server: ServerId) -> turmoil::Result {
+    let address = context.servers().address(server).clone();
+    let add = async |client: Client| client.add(without_deadline(), address.clone()).await;
+    ask_leader(context, add).await?;
+    context.log(format_args!("{server} is added"));
+    Ok(())
 }
 
 /// Asks members until the one that leads has done something.

@@ -12,6 +12,8 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::{Context, SubscriberExt as _};
 use tracing_subscriber::{Layer, registry};
 
+use super::members::Step;
+
 /// Something that a run may reach.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum State {
@@ -21,6 +23,18 @@ pub(crate) enum State {
     TruncatedLog,
     /// A member was removed, and a new one added.
     ChangedMembers,
+    /// Members were added to a cluster of one or three.
+    Grown,
+    /// Members were removed, until one or three were left.
+    Shrunk,
+    /// A member started with a snapshot that lists other voters than its log.
+    StaleMembershipInSnapshot,
+    /// A member crashed after this step of an installation.
+    CrashedAfter(Step),
+    /// The same, and its log had another entry at the snapshot's index.
+    CrashedOverConflictAfter(Step),
+    /// A member that had acknowledged committed entries started, and still had them.
+    CheckedStart,
     /// The digests of two members were compared at one op.
     ComparedReplicas,
     /// A member has found that its leader differs from it, which fails a run.
@@ -34,6 +48,16 @@ impl State {
         Self::InterruptedSnapshot,
         Self::TruncatedLog,
         Self::ChangedMembers,
+        Self::Grown,
+        Self::Shrunk,
+        Self::StaleMembershipInSnapshot,
+        Self::CrashedAfter(Step::Received),
+        Self::CrashedAfter(Step::Truncated),
+        Self::CrashedAfter(Step::Renamed),
+        Self::CrashedAfter(Step::Published),
+        Self::CrashedAfter(Step::Purged),
+        Self::CrashedOverConflictAfter(Step::Truncated),
+        Self::CheckedStart,
         Self::ComparedReplicas,
     ];
 }

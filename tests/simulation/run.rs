@@ -83,7 +83,9 @@ pub(crate) fn run(seed: u64, spec: &RunSpec) -> Result<Run, String> {
     let context = Context::new(spec);
     reached::take();
     let performed = perform(seed, spec, &context);
-    let result = context.replicas().check().and(performed);
+    // A violation comes first, because it may be the cause of a later failure.
+    let result = context.check_violations();
+    let result = result.and(context.replicas().check()).and(performed);
     let result = result.and_then(|simulated| evaluate(&context, simulated));
     let result = match PANICS.get() - panics {
         0 => result,
@@ -119,15 +121,13 @@ pub(crate) fn run_script(
     let mut simulation = Simulation::new(seed, spec, &context);
     simulation.add_clients(spec, &mut Rng::new(seed));
     simulation.sim.client("scheduler", script(context.clone()));
-    let result = simulation.finish().map(drop);
+    let finished = simulation.finish().map(drop);
+    let result = context.check_violations().and(finished);
     assert_eq!(PANICS.get(), panics, "seed {seed}: a task panicked");
     result.map_err(|error| format!("seed {seed}: {error}\n{}", context.event_log()))
 }
 
 fn evaluate(context: &Context, simulated: Duration) -> Result<Run, String> {
-    if let Some(violation) = context.violations().first() {
-        return Err(violation.clone());
-    }
     let reached = reached::take();
     if reached.count(State::Divergence) > 0 {
         return Err("a member has found that its leader differs".to_owned());

@@ -1,23 +1,13 @@
 //! Aims a fault at a snapshot on its way to a member. A fault at a random time would seldom fall
 //! into the few writes that it takes.
 
-use std::collections::BTreeSet;
-use std::time::Duration;
-
-use futures::future::join_all;
-use lockservice::types::{LockName, ServerId};
+use lockservice::types::ServerId;
 use tokio::time::timeout;
 
-use super::{Episode, Event};
+use super::{Episode, Event, STEP_TIMEOUT};
 use crate::context::{HostAction, pass};
 use crate::fault_scheduler::clerk;
 use crate::liveness;
-
-/// How long to try for each step. Other faults may keep it from happening.
-const STEP_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// How many names of 1 KiB are added to the log at a time.
-const NAMES_IN_ROUND: usize = 4;
 
 /// Whom a fault hits.
 #[derive(Clone, Copy)]
@@ -50,16 +40,16 @@ impl Episode {
         let receiver = self.server;
         let context = self.context.clone();
         context.act(HostAction::Kill(receiver));
-        let _ = timeout(STEP_TIMEOUT, self.fill_logs()).await;
+        self.outrun().await;
         let bystander = self.promote_newest().await;
         let sender = liveness::leader(&context).await.unwrap_or(bystander);
 
         let disk = self.members.disk(receiver);
         let delay = self.rng.millis(100..400);
         disk.delay(delay);
-        let before = self.snapshot_files(receiver);
+        let before = self.members.snapshot_files(receiver);
         context.act(HostAction::Start(receiver));
-        let is_written = || !self.snapshot_files(receiver).is_subset(&before);
+        let is_written = || !self.members.snapshot_files(receiver).is_subset(&before);
         let _ = timeout(STEP_TIMEOUT, context.wait("a snapshot", is_written)).await;
         // Otherwise the fault would never fall into a later step of the installation.
         if self.rng.one_in(3) {
@@ -79,35 +69,26 @@ impl Episode {
         Ok(())
     }
 
-    fn snapshot_files(&self, server: ServerId) -> BTreeSet<String> {
-        let names = self.members.disk(server).names().into_iter();
-        names.filter(|it| it.starts_with("snapshot")).collect()
-    }
-
     /// The other members that run, from the oldest snapshot to the newest.
     fn others(&self) -> Vec<ServerId> {
         let ids = self.context.servers().ids();
         let others = ids.filter(|id| *id != self.server && self.context.is_running(*id));
         let mut others: Vec<_> = others.collect();
-        others.sort_by_key(|id| self.snapshot_files(*id));
+        others.sort_by_key(|id| self.members.snapshot_files(*id));
         others
     }
 
     /// Makes calls until each other member has written two snapshots, and so has purged its log.
-    async fn fill_logs(&self) -> turmoil::Result {
-        let clerk = clerk(&self.context).await?;
-        let name = "x".repeat(LockName::MAX_BYTES);
-        for _ in 0..2 {
-            let before = self.others().into_iter();
-            let before: Vec<_> = before.map(|id| (id, self.snapshot_files(id))).collect();
-            let is_waiting = |(id, files): &(_, _)| self.snapshot_files(*id) == *files;
-            while before.iter().any(is_waiting) {
-                join_all([(); NAMES_IN_ROUND].map(|()| clerk.unlock(&name))).await;
-                pass(Duration::from_millis(50)).await;
+    pub(super) async fn outrun(&self) {
+        let outrun = async {
+            let clerk = clerk(&self.context).await?;
+            for _ in 0..2 {
+                self.members.fill_logs(&clerk, &self.others()).await;
             }
-        }
-        clerk.close().await;
-        Ok(())
+            clerk.close().await;
+            turmoil::Result::Ok(())
+        };
+        let _ = timeout(STEP_TIMEOUT, outrun).await;
     }
 
     /// Lets the member with the newest snapshot lead, so that the next leader has an older one.

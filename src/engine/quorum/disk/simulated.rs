@@ -10,8 +10,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 pub(crate) use self::writer::SimulatedWriter;
-use super::names::snapshot_position;
-use super::{Disk, DiskError, DiskFile, DiskId, Identity};
+use super::names::{is_new_snapshot, snapshot_position};
+use super::{Disk, DiskError, DiskFile, DiskId, Identity, LogPosition, SnapshotFile};
 use crate::engine::task;
 
 /// The size of a block, which is written or lost as a whole. Real blocks are larger; with small
@@ -327,6 +327,15 @@ impl SimulatedDisk {
     #[must_use]
     pub fn names(&self) -> Vec<String> {
         self.files().names.keys().cloned().collect()
+    }
+
+    /// The position of the newest snapshot that is whole, and still has its temporary name.
+    pub(in crate::engine::quorum) fn unpublished_snapshot(&self) -> Option<LogPosition> {
+        let disk: Arc<dyn Disk> = Arc::new(self.clone());
+        let names = self.names().into_iter().filter(|it| is_new_snapshot(it));
+        let files = names.filter_map(|name| SnapshotFile::open(&disk, &name).ok());
+        let whole = files.filter(|file| file.chunks().all(|chunk| chunk.is_ok()));
+        whole.map(|file| file.at()).max()
     }
 
     /// Changes a file directly, bypassing the server and any injected fault.

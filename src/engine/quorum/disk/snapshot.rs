@@ -245,7 +245,7 @@ struct Contents {
 }
 
 impl SnapshotFile {
-    fn open(disk: &Arc<dyn Disk>, name: &str) -> Result<Self, DiskError> {
+    pub(super) fn open(disk: &Arc<dyn Disk>, name: &str) -> Result<Self, DiskError> {
         let file = disk.open(name)?;
         let mut chunks = Chunks::new(file.clone());
         let first = chunks

@@ -6,6 +6,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use openraft::async_runtime::watch::WatchReceiver as _;
 
 use super::Consensus;
+#[cfg(feature = "testkit")]
+use crate::engine::quorum::durability::Promises;
 use crate::engine::quorum::raft_state::RaftState;
 use crate::types::{MemberId, Term};
 
@@ -44,5 +46,23 @@ impl Consensus {
             .as_ref()?
             .get(&member)?
             .map(|at| at.index)
+    }
+
+    /// Reports the promises that this member relies on, now and at each change, until it stops.
+    #[cfg(feature = "testkit")]
+    pub(in crate::engine::quorum) async fn report_promises(&self, report: impl Fn(Promises)) {
+        let mut metrics = self.raft.metrics();
+        loop {
+            let now = metrics.borrow_and_update().clone();
+            let matched = now.replication.into_iter().flatten();
+            let committed = |(member, at)| Some((member, now.local_committed.min(at)?.into()));
+            report(Promises {
+                vote: now.vote.into(),
+                entries: matched.filter_map(committed).collect(),
+            });
+            if metrics.changed().await.is_err() {
+                return;
+            }
+        }
     }
 }
