@@ -166,7 +166,7 @@ impl ServerList {
         event: impl FnOnce() -> F + Send,
     ) -> Result<Result<Answer, AskError>, F::Output> {
         let policy = RetryPolicy::call(self.hedge_delay, limit.deadline);
-        let mut unanswered = Unanswered::since(limit.now, self);
+        let mut unanswered = Unanswered::since(limit.start(), self);
         // An idle clerk closes a session that has expired. No call follows, so none needs a server.
         if matches!(request, Request::CloseSession { .. }) {
             unanswered.disarm();
@@ -191,7 +191,11 @@ impl ServerList {
         }
         let result = tokio::select! {
             biased;
-            event = event() => return Err(event),
+            event = event() => {
+                // The call had time left, so it does not show that the caller is impatient.
+                unanswered.disarm();
+                return Err(event);
+            }
             result = Box::pin(failover.run()) => result,
         };
         if !matches!(result, Err(AskError::Unanswered(_))) {

@@ -40,9 +40,12 @@ enum Health {
     Rejected,
 }
 
-/// A call in progress. Dropping it starts the checks, unless a server has replied.
+/// A call in progress. Dropping it starts the checks, unless a server has replied, or an event
+/// such as the end of its session has aborted it.
 pub(super) struct Unanswered<'a> {
     servers: Option<&'a Arc<ServerList>>,
+    /// The start of the call's time limit. The last step of a long call may have little time left,
+    /// but the next call will have its own hedges.
     begun: Instant,
 }
 

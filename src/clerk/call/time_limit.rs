@@ -52,6 +52,11 @@ impl TimeLimit {
         self
     }
 
+    /// When the time limit started, or last restarted. The steps of an operation share that time.
+    pub(in crate::clerk) fn start(&self) -> Instant {
+        self.deadline - clamp(self.after)
+    }
+
     /// Continues after a wait. The timeout restarts from the last `progress` of earlier calls.
     pub(in crate::clerk) fn resume(&mut self, progress: Option<Instant>) {
         self.now = Instant::now();

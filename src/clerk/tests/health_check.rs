@@ -186,3 +186,28 @@ async fn the_search_logs_its_failover_once() {
     let expected = "failed over from=memory:a to=memory:b cause=no answer";
     assert_eq!(log.take(), [expected]);
 }
+
+/// The session's expiry splits the call in two, and either part may be short.
+#[tokio::test(start_paused = true)]
+async fn an_idle_clerk_does_not_search_after_a_long_call_that_its_session_did_not_outlive() {
+    let mut searching = Vec::new();
+    for pause in (0..30).map(|halves| halves * Duration::from_millis(500)) {
+        let mut pair = Pair::up().await;
+        let network = Distant::new(&pair.network, |_, _| Duration::ZERO);
+        let clerk = pair.builder().network(network.clone()).connect().await;
+        let clerk = clerk.expect("an answer");
+        let guard = clerk.acquire("x").await.expect("granted");
+        guard.release().await.expect("held");
+        pair.kill().await;
+        sleep(pause).await;
+        clerk.acquire("x").await.expect_err("nobody answers");
+        sleep(3 * LEASE).await;
+        network.dials().clear();
+        sleep(TIMEOUT / 2).await;
+        // The upkeep of spare connections may dial each server once.
+        if network.dials().len() > 2 {
+            searching.push(pause);
+        }
+    }
+    assert_eq!(searching, []);
+}
