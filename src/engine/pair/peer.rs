@@ -233,7 +233,9 @@ impl Peer {
         let address = &self.address;
         let message =
             format!("the connection to the other server at {address}, for {what}, broke: {error}");
-        if let Some(skipped) = self.warnings.pass(&message) {
+        // The error's text may contain a number, such as the length of a frame.
+        let kind = format!("the connection for {what} broke: {}", error.kind());
+        if let Some(skipped) = self.warnings.pass(&kind) {
             tracing::warn!("{message}{skipped}");
         }
     }

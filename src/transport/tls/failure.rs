@@ -35,7 +35,8 @@ fn unsupported_signature() -> String {
     format!("is signed with an unsupported algorithm: {ALGORITHMS}")
 }
 
-/// Why this side refuses the peer's certificate.
+/// Why this side refuses the peer's certificate. The log is throttled by this text, so it must not
+/// contain the times that rustls puts into its own.
 fn rejection(error: &CertificateError) -> String {
     if let CertificateError::Other(other) = error
         && let Some(error) = other.0.downcast_ref()
@@ -45,6 +46,15 @@ fn rejection(error: &CertificateError) -> String {
     match error {
         CertificateError::UnknownIssuer => {
             "is from a CA that this side does not trust, or lacks an intermediate".into()
+        }
+        CertificateError::ExpiredContext { .. } => {
+            "has expired, or one of its intermediates has: renew it".into()
+        }
+        CertificateError::NotValidYetContext { .. } => {
+            "is not valid yet: check the clocks of both machines".into()
+        }
+        CertificateError::ExpiredRevocationListContext { .. } => {
+            "is refused, because a revocation list has expired".into()
         }
         CertificateError::Revoked => defect(&webpki::Error::CertRevoked),
         CertificateError::UnsupportedSignatureAlgorithmContext { .. }
@@ -98,4 +108,39 @@ const fn refused(alert: AlertDescription) -> Option<&'static str> {
         | UnsupportedCertificate => "see the peer's log for the reason",
         _ => return None,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use rustls::pki_types::UnixTime;
+
+    use super::*;
+
+    #[test]
+    fn the_reason_for_a_refused_certificate_has_no_time() {
+        let [time, limit] = [7, 9].map(|it| UnixTime::since_unix_epoch(Duration::from_secs(it)));
+        let expired = CertificateError::ExpiredContext {
+            time,
+            not_after: limit,
+        };
+        let early = CertificateError::NotValidYetContext {
+            time,
+            not_before: limit,
+        };
+        let outdated = CertificateError::ExpiredRevocationListContext {
+            time,
+            next_update: limit,
+        };
+        for (error, expected) in [
+            (expired, "has expired"),
+            (early, "is not valid yet"),
+            (outdated, "revocation list"),
+        ] {
+            let reason = rejection(&error);
+            assert!(reason.contains(expected), "{reason}");
+            assert!(!reason.contains(char::is_numeric), "{reason}");
+        }
+    }
 }

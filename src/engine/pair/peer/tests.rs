@@ -8,7 +8,7 @@ use crate::config::MAX_FRAME_BYTES;
 use crate::engine::pair::protocol::{ReplicationClient, ReplicationResponse};
 use crate::rpc::{accept, greet, server_transport, without_deadline};
 use crate::service::Versions;
-use crate::transport::{Listener, Servers};
+use crate::transport::{Listener, MemoryNetwork, Servers};
 use crate::types::View;
 
 /// Server A, as server B reaches it.
@@ -120,4 +120,16 @@ async fn a_hedge_in_small_segments_passes_a_black_hole_and_delays_no_other_dial(
         peer.dial().await.expect(case);
         assert_eq!(start.elapsed().as_millis(), lasting, "{case}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn connections_that_break_with_ever_new_numbers_hide_no_other_warning() {
+    let servers = "memory:a,memory:b".parse().expect("two addresses");
+    let peer = peer(Arc::new(MemoryNetwork::default()), &servers);
+    for bytes in 0..1_000 {
+        let why = format!("a frame has {bytes} bytes");
+        let error = io::Error::new(io::ErrorKind::InvalidData, why);
+        peer.warn_of_end("replication", Err(error));
+    }
+    assert!(peer.warnings.pass("another kind").is_some());
 }
