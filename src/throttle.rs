@@ -21,7 +21,7 @@ pub(crate) struct Throttle {
 impl Throttle {
     /// Counts a warning. If it must be logged, returns the number of skipped ones before it.
     pub(crate) fn pass(&mut self, now: Instant) -> Option<Skipped> {
-        if !self.is_due(now) {
+        if !self.is_silent_for(INTERVAL, now) {
             self.skipped += 1;
             return None;
         }
@@ -29,13 +29,16 @@ impl Throttle {
         Some(Skipped(std::mem::take(&mut self.skipped)))
     }
 
-    /// Whether the next warning is logged immediately, without a count.
+    /// Whether no warning has come for a whole interval. Warnings are skipped only in the interval
+    /// after a logged one, so the last of them is that old after two intervals.
     fn is_over(&self, now: Instant) -> bool {
-        self.is_due(now) && self.skipped == 0
+        let intervals = if self.skipped == 0 { 1 } else { 2 };
+        self.is_silent_for(intervals * INTERVAL, now)
     }
 
-    fn is_due(&self, now: Instant) -> bool {
-        let is_past = |logged| now.saturating_duration_since(logged) >= INTERVAL;
+    /// Whether nothing was logged in the last `time`.
+    fn is_silent_for(&self, time: Duration, now: Instant) -> bool {
+        let is_past = |logged| now.saturating_duration_since(logged) >= time;
         self.logged.is_none_or(is_past)
     }
 }
@@ -54,7 +57,8 @@ impl fmt::Display for Skipped {
     }
 }
 
-/// The maximum number of kinds that are distinguished. All others count as one kind.
+/// The maximum number of kinds that are distinguished. A full table forgets the kinds that have
+/// ended, with their counts. If none has, all further kinds count as one.
 const MAX_KINDS: usize = 64;
 
 /// The warnings of one server.
@@ -62,8 +66,10 @@ const MAX_KINDS: usize = 64;
 pub(crate) struct Warnings(Mutex<BTreeMap<String, Throttle>>);
 
 impl Warnings {
-    /// Counts a warning with the text `what`. If it must be logged, returns the number of skipped
+    /// Counts a warning of the kind `what`. If it must be logged, returns the number of skipped
     /// ones before it.
+    ///
+    /// `what` must contain no time and no counter, or each repetition is a new kind.
     pub(crate) fn pass(&self, what: &str) -> Option<Skipped> {
         let now = Instant::now();
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -124,5 +130,20 @@ mod tests {
         assert_eq!(logged(0..1_000), MAX_KINDS + 1);
         advance(INTERVAL).await;
         assert_eq!(logged(1_000..2_000), MAX_KINDS);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_full_table_forgets_the_kinds_that_have_ended_and_keeps_the_counts_of_others() {
+        let warnings = Warnings::default();
+        for kind in (0..MAX_KINDS).chain(0..MAX_KINDS) {
+            warnings.pass(&kind.to_string());
+        }
+        advance(INTERVAL).await;
+        assert!(warnings.pass("0").is_some() && warnings.pass("0").is_none());
+        advance(INTERVAL).await;
+        for kind in ["a", "b", "c"] {
+            assert_eq!(warnings.pass(kind), Some(Skipped(0)), "{kind}");
+        }
+        assert_eq!(warnings.pass("0"), Some(Skipped(1)));
     }
 }
