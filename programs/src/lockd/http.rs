@@ -6,6 +6,7 @@
 pub(super) mod answer;
 mod backlog;
 mod connection;
+mod idle;
 mod pipelining;
 mod slots;
 

@@ -10,9 +10,6 @@
 #[cfg(test)]
 mod tests;
 
-use std::convert::Infallible;
-use std::error::Error as _;
-use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -20,12 +17,10 @@ use http_body_util::{BodyExt as _, Limited};
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::header::{self, HeaderValue};
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::answer::{Answer, closing};
+use super::idle;
 use super::pipelining::{Pipelined, Turns};
 use super::slots::Slot;
 use super::{Body, INVALID_CERTIFICATE, Site};
@@ -74,6 +69,7 @@ pub(super) async fn answer_all<S: Site>(
             head.extensions.insert(Pipelined);
         }
         let request = Request::from_parts(head, read(body).await);
+        let has_unread_body = request.body().is_err();
         let answer = harden(tokio::select! {
             biased;
             () = certificate.invalidated() => {
@@ -82,20 +78,17 @@ pub(super) async fn answer_all<S: Site>(
             }
             answer = slot.busy(site.answer(connection, request)) => answer,
         });
-        let is_last = slot.is_wanted() || opened.elapsed() >= MAX_AGE;
-        Ok::<_, Infallible>(if is_last { closing(answer) } else { answer })
+        let is_last = has_unread_body || slot.is_wanted() || opened.elapsed() >= MAX_AGE;
+        if is_last { closing(answer) } else { answer }
     };
     let idle_timeout = if site.keeps_dormant_connections() {
         IDLE_TIMEOUT
     } else {
         DORMANT_AFTER
     };
-    let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new())
-        .header_read_timeout(idle_timeout);
-    let serving = http.serve_connection(TokioIo::new(turns.watch(stream)), service_fn(answer));
-    // hyper has one timeout for all headers, and none for a client that reads no responses. Only
-    // such a client can outlast this sum.
+    let serving = idle::serve(turns.watch(stream), idle_timeout, answer);
+    // `serving` has one timeout for all headers, and none for a client that reads no responses.
+    // Only such a client can outlast this sum.
     let overdue = async {
         sleep(FIRST_REQUEST_TIMEOUT).await;
         if has_request.load(Ordering::Relaxed) {
@@ -108,10 +101,8 @@ pub(super) async fn answer_all<S: Site>(
         () = overdue => return,
         never = slot.when_idle_for(DORMANT_AFTER, || S::dormant(connection)) => match never {},
     };
-    if let Err(error) = served
-        && let Some(cause) = error.source().and_then(|it| it.downcast_ref::<io::Error>())
-    {
-        S::failed(connection, io::Error::new(cause.kind(), cause.to_string()));
+    if let Err(error) = served {
+        S::failed(connection, error);
     }
 }
 

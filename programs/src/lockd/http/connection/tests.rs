@@ -1,13 +1,27 @@
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::task::{Context, Poll};
+
+use hyper::StatusCode;
+use tokio::io::{
+    AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, ReadBuf, ReadHalf, duplex,
+    join, split,
+};
 use tokio::task::JoinHandle;
 
-use super::super::answer::empty;
+use super::super::answer::{empty, text};
+use super::super::idle::KEEP_BUFFERS;
 use super::super::slots::Slots;
 use super::*;
 
 const REQUEST: &[u8] = b"POST / HTTP/1.1\r\n\r\n";
 
-/// Answers `/wait` after its longest time, and all else at once.
+/// The size of a large header, and of the body of `/large`.
+const LARGE: usize = 100_000;
+
+/// Answers `/wait` after its longest time, and all else at once. Only `/large` has a body.
 struct Empty;
 
 impl Site for Empty {
@@ -29,6 +43,9 @@ impl Site for Empty {
         if request.uri() == "/wait" {
             sleep(Self::LONGEST_ANSWER).await;
         }
+        if request.uri() == "/large" {
+            return text(StatusCode::OK, vec![b'x'; LARGE]);
+        }
         empty()
     }
 }
@@ -36,12 +53,28 @@ impl Site for Empty {
 /// Returns the client's end, and the task that serves the other one.
 async fn connect() -> (DuplexStream, JoinHandle<()>) {
     let (client, server) = duplex(1_024);
+    (client, serve(Stream::new(server)).await)
+}
+
+async fn serve(stream: Stream) -> JoinHandle<()> {
     let slot = Slots::new(1).take().await;
-    let serving = async move {
-        let stream = Stream::new(server);
+    tokio::spawn(async move {
         answer_all(stream, String::new(), Instant::now(), &Empty, &slot).await;
-    };
-    (client, tokio::spawn(serving))
+    })
+}
+
+/// Notes the size of the buffer that the server has last tried to read into.
+struct Measured(ReadHalf<DuplexStream>, Arc<AtomicUsize>);
+
+impl AsyncRead for Measured {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        self.1.store(buf.capacity(), Ordering::Relaxed);
+        Pin::new(&mut self.0).poll_read(cx, buf)
+    }
 }
 
 /// Sends a request, and returns whether its response keeps the connection.
@@ -106,4 +139,64 @@ async fn a_client_that_reads_no_responses_does_not_stay_for_ever() {
     let requests = REQUEST.repeat(50);
     client.write_all(&requests).await.expect("it is open");
     assert!(seconds_until_closed(serving).await < 20 * 60);
+}
+
+/// hyper's buffers for reading and for writing go together, and the stream sees the first.
+#[tokio::test(start_paused = true)]
+async fn a_connection_outlives_large_messages_and_keeps_their_buffers_for_100_ms() {
+    let (mut client, server) = duplex(1_024);
+    let (reader, writer) = split(server);
+    let buffer = Arc::new(AtomicUsize::new(0));
+    let _serving = serve(Stream::new(join(Measured(reader, buffer.clone()), writer))).await;
+    let request = format!("GET /large HTTP/1.1\r\nA: {}\r\n\r\n", "a".repeat(LARGE));
+    for _ in 0..2 {
+        assert!(is_kept_after(&mut client, request.as_bytes()).await);
+        let read = client.read_exact(&mut vec![0; LARGE]).await;
+        read.expect("it is open");
+        sleep(Duration::from_millis(99)).await;
+        assert!(buffer.load(Ordering::Relaxed) > 1_024);
+        sleep(Duration::from_millis(2)).await;
+        assert!(buffer.load(Ordering::Relaxed) < 1_024);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn pipelined_requests_may_pause_after_any_byte() {
+    let request = "POST / HTTP/1.1\r\nContent-Length: 2\r\n\r\nab";
+    let requests = request.repeat(2);
+    for at in 0..requests.len() {
+        let (mut client, _serving) = connect().await;
+        let (first, rest) = requests.as_bytes().split_at(at);
+        client.write_all(first).await.expect("it is open");
+        sleep(2 * KEEP_BUFFERS).await;
+        assert!(is_kept_after(&mut client, rest).await, "{at}");
+        assert!(is_kept_after(&mut client, b"").await, "{at}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_header_that_trickles_gets_no_more_time() {
+    let (mut client, serving) = connect().await;
+    assert!(is_kept_after(&mut client, REQUEST).await);
+    tokio::spawn(async move {
+        while client.write_u8(b'A').await.is_ok() {
+            sleep(Duration::from_secs(7)).await;
+        }
+    });
+    assert_eq!(seconds_until_closed(serving).await, 620);
+}
+
+/// hyper reads the last chunk of a body that is too large only after it has queued the response.
+#[tokio::test(start_paused = true)]
+async fn a_slow_reader_gets_the_whole_response_also_after_a_body_that_is_too_large() {
+    for bytes in [MAX_BODY_BYTES, MAX_BODY_BYTES + 1] {
+        let (mut client, _serving) = connect().await;
+        let head = "POST /large HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n";
+        let request = format!("{head}{bytes:x}\r\n{}\r\n0\r\n\r\n", "a".repeat(bytes));
+        let is_kept = is_kept_after(&mut client, request.as_bytes()).await;
+        sleep(2 * KEEP_BUFFERS).await;
+        let read = client.read_exact(&mut vec![0; LARGE]).await;
+        read.expect("the response is whole");
+        assert_eq!(is_kept, bytes == MAX_BODY_BYTES);
+    }
 }
