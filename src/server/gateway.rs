@@ -235,6 +235,13 @@ impl GatewayConnection {
         *self.counted.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
+    /// Whether the connection has had no request since `note_dormant`.
+    #[must_use]
+    pub fn is_dormant(&self) -> bool {
+        let counted = self.counted.lock().unwrap_or_else(PoisonError::into_inner);
+        counted.is_none()
+    }
+
     fn count_again(&self) {
         let mut counted = self.counted.lock().unwrap_or_else(PoisonError::into_inner);
         if counted.is_none() {

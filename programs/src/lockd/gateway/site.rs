@@ -152,12 +152,16 @@ impl http::Site for Locks {
         if is_pipelined {
             connection.note_pipelined();
         }
+        // A balancer may have turned away from this server during the pause, and only a new
+        // connection follows it.
+        let was_dormant = connection.is_dormant();
         let answer = self.find_answer(connection, request).await;
         let has_ended = matches!(answer, Err(Failure::Ended(_)));
         let is_not_ready = answer.as_ref().is_err_and(Failure::is_not_ready);
         // [M15] A client that always pipelines shows only by a new connection that it hears us.
         let is_unheard = is_pipelined && self.gateway.infers_isolation();
-        let must_reconnect = is_not_ready && (is_unheard || connection.is_to_removed_member());
+        let must_reconnect =
+            is_not_ready && (is_unheard || was_dormant || connection.is_to_removed_member());
         let answer = answer.unwrap_or_else(Failure::answer);
         if !has_ended && !must_reconnect && connection.keep_idle() {
             answer
@@ -445,4 +449,46 @@ fn access_token(headers: &HeaderMap) -> Option<&str> {
     let header = headers.get(AUTHORIZATION)?.to_str().ok()?;
     let (scheme, token) = header.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+    use std::sync::Arc;
+
+    use hyper::body::Bytes;
+    use hyper::header::CONNECTION;
+    use lockservice::server::Server;
+    use lockservice::transport::MemoryNetwork;
+    use lockservice::types::ServerId;
+    use tokio::io::duplex;
+
+    use super::*;
+    use crate::lockd::http::Site as _;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_server_that_is_not_ready_closes_a_connection_only_if_it_was_dormant() {
+        // Without its peer, the server never becomes ready.
+        let servers = "memory:a,memory:b".parse().expect("two addresses");
+        let server = Server::builder(servers, ServerId::A);
+        let server = server.network(Arc::new(MemoryNetwork::default()));
+        let server = server.bind().await.expect("it is free");
+        let locks = Locks::new(server.gateway(), 1, &server.local_addr());
+        tokio::spawn(server.run(pending()));
+        locks.started().await;
+        let connection = locks.connect(&Stream::new(duplex(1).0), String::new(), Instant::now());
+        let connection = connection.expect("it runs");
+        let status_and_is_last = async |path| {
+            let request = Request::get(path).body(Ok(Bytes::new()));
+            let answer = locks.answer(&connection, request.expect("a path")).await;
+            let is_last = answer.headers().contains_key(CONNECTION);
+            (answer.status().as_u16(), is_last)
+        };
+        assert_eq!(status_and_is_last("/v1/locks").await, (503, false));
+        Locks::dormant(&connection);
+        assert_eq!(status_and_is_last("/openapi.json").await, (200, false));
+        assert_eq!(status_and_is_last("/v1/locks").await, (503, false));
+        Locks::dormant(&connection);
+        assert_eq!(status_and_is_last("/v1/locks").await, (503, true));
+    }
 }
