@@ -116,14 +116,14 @@ fn limit_purge(consensus: &Consensus, member: &Shared, last: u64, budget: u64) -
             limit = limit.min(reached);
             continue;
         }
-        let warning = format!(
-            "member {id} needs a new snapshot: the entries that it lacks exceed the {} MiB that \
-             the snapshot's size and --max-memory allow for the log. If this repeats, check the \
-             member's network and disk, or lower the load",
-            budget >> 20
-        );
+        let warning = format!("member {id} needs a new snapshot");
         if let Some(skipped) = member.warnings.pass(&warning) {
-            tracing::warn!("{warning}{skipped}");
+            tracing::warn!(
+                "{warning}: the entries that it lacks exceed the {} MiB that the snapshot's size \
+                 and --max-memory allow for the log. If this repeats, check the member's network \
+                 and disk, or lower the load{skipped}",
+                budget >> 20
+            );
         }
     }
     limit

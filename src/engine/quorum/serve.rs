@@ -193,9 +193,10 @@ impl super::protocol::Consensus for MemberRpc {
             Ok(Some(Written::Whole(file))) => consensus.install(leader, file).await,
             Ok(None) => Ok(Installed::Unexpected),
             Err(error) => {
-                let warning = format!("a snapshot could not be stored: {error}");
-                if let Some(skipped) = self.quorum.0.warnings.pass(&warning) {
-                    tracing::warn!("{warning}{skipped}");
+                // The error names the file, which has a new number at each attempt.
+                let warning = "a snapshot could not be stored";
+                if let Some(skipped) = self.quorum.0.warnings.pass(warning) {
+                    tracing::warn!("{warning}: {error}{skipped}");
                 }
                 Err(Unanswered)
             }

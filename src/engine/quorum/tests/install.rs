@@ -155,8 +155,11 @@ async fn a_snapshot_that_does_not_fit_on_the_disk_costs_only_a_warning() {
     let disk = &follower.member.disk;
     // Creating the file and writing its header take three operations.
     disk.fail_at(disk.operations() + 4, Fault::Full);
-    assert_eq!(follower.install(20, at(20, 1_000)).await, Err(Unanswered));
-    assert!(warnings.text().contains("a snapshot could not be stored"));
+    for _ in 0..3 {
+        assert_eq!(follower.install(20, at(20, 1_000)).await, Err(Unanswered));
+    }
+    let text = warnings.text();
+    assert_eq!(text.matches("a snapshot could not be stored").count(), 1);
     assert_eq!(follower.snapshot_files(), [""; 0]);
     disk.repair();
     follower.install(20, at(20, 1_000)).await.unwrap();
