@@ -60,8 +60,8 @@ use self::run::{RunSpec, run};
 const SEEDS: Range<u64> = 0..3;
 const CLUSTER_SEEDS: Range<u64> = 0..1;
 
-/// So many seeds of a cluster reach each rare state dozens of times.
-const SEEDS_THAT_REACH_ALL: usize = 100;
+/// So many seeds of a cluster reach each rare state about ten times or more.
+const SEEDS_THAT_REACH_ALL: usize = 200;
 
 /// The fewest calls that a run must answer.
 const FEWEST_ANSWERS: u64 = 2;

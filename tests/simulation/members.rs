@@ -10,7 +10,7 @@ mod resizing;
 mod snapshots;
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -104,7 +104,7 @@ pub(crate) enum Event {
     InstallationCrashes,
     /// The same for a leader whose log conflicts with that snapshot.
     InstallationCrashesOverTail,
-    /// The cluster shrinks to one or three members, and grows again.
+    /// The cluster shrinks to between one and three members, and grows again.
     Resized,
     /// Two administrators transfer the leadership or remove members at once.
     TwoCommands,
@@ -236,7 +236,7 @@ impl Members {
     /// Begins the cluster.
     pub(crate) async fn form(&self, context: &Context) -> turmoil::Result {
         self.conditions.place(context, &mut self.rng.borrow_mut());
-        if self.conditions.grows_from_one {
+        if self.conditions.grows_from_one && self.conditions.allows_one_voter() {
             return self.grow_from_one(context).await;
         }
         initialize(context, context.servers().addresses()).await
@@ -645,7 +645,7 @@ async fn ask_leader<T, E>(
     let network = context.network("scheduler");
     // A fault at a snapshot may keep a majority away for most of a minute.
     let deadline = Instant::now() + 2 * TIMEOUT;
-    let mut told = None;
+    let mut told = BTreeMap::new();
     while Instant::now() < deadline {
         for address in context.servers().addresses() {
             let asked = async {
@@ -654,11 +654,12 @@ async fn ask_leader<T, E>(
             };
             match timeout(ANSWER_TIMEOUT, asked).await {
                 Ok(Some(Ok(done))) => return Ok(done),
-                Ok(Some(Err(refused))) => told = Some(refused),
+                Ok(Some(Err(refused))) => _ = told.insert(address.to_string(), refused),
                 _ => {}
             }
         }
         pass(Duration::from_millis(100)).await;
     }
-    Err(format!("the members were not changed: {told:?}").into())
+    let reports = context.reports().await;
+    Err(format!("the members were not changed: {told:?}; {reports:?}").into())
 }

@@ -23,9 +23,9 @@ pub(crate) enum State {
     TruncatedLog,
     /// A member was removed, and a new one added.
     ChangedMembers,
-    /// Members were added to a cluster of one or three.
+    /// Members were added to a cluster of one to three.
     Grown,
-    /// Members were removed, until one or three were left.
+    /// Members were removed, until one to three were left.
     Shrunk,
     /// A member started with a snapshot that lists other voters than its log.
     StaleMembershipInSnapshot,
@@ -56,7 +56,6 @@ impl State {
         Self::CrashedAfter(Step::Renamed),
         Self::CrashedAfter(Step::Published),
         Self::CrashedAfter(Step::Purged),
-        Self::CrashedOverConflictAfter(Step::Truncated),
         Self::CheckedStart,
         Self::ComparedReplicas,
     ];

@@ -40,13 +40,18 @@ impl Members {
 }
 
 impl Episode {
-    /// Removes other members until one or three are left, and adds their machines with empty disks.
+    /// Removes other members until one to three are left, and adds their machines with empty disks.
     pub(super) async fn resize(&mut self) -> turmoil::Result {
         let members = self.members.clone();
         let _turn = members.replacing.acquire().await?;
         let mut ids: Vec<_> = self.context.servers().ids().collect();
         ids.rotate_left(self.server.index());
-        let size = self.rng.pick(&[1, ids.len() - 2]);
+        let fewest = if members.conditions.allows_one_voter() {
+            1
+        } else {
+            2
+        };
+        let size = self.rng.pick(&[1, ids.len() - 2]).max(fewest);
         let (present, absent) = ids.split_at(size);
         for &server in absent {
             remove(&self.context, members.id(server)).await?;
