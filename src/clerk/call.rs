@@ -166,7 +166,7 @@ impl ServerList {
         event: impl FnOnce() -> F + Send,
     ) -> Result<Result<Answer, AskError>, F::Output> {
         let policy = RetryPolicy::call(self.hedge_delay, limit.deadline);
-        let mut unanswered = Unanswered::since(limit.start(), self);
+        let mut unanswered = Unanswered::since(limit.begun, self);
         // An idle clerk closes a session that has expired. No call follows, so none needs a server.
         if matches!(request, Request::CloseSession { .. }) {
             unanswered.disarm();

@@ -44,8 +44,8 @@ enum Health {
 /// such as the end of its session has aborted it.
 pub(super) struct Unanswered<'a> {
     servers: Option<&'a Arc<ServerList>>,
-    /// The start of the call's time limit. The last step of a long call may have little time left,
-    /// but the next call will have its own hedges.
+    /// When the whole call began. The last step of a long call may have little time left, but the
+    /// next call will have its own hedges.
     begun: Instant,
 }
 

@@ -60,6 +60,7 @@ impl Place {
 
     async fn permit(&self, limit: &mut TimeLimit) -> Result<CallPermit, AskError> {
         let servers = &self.servers;
+        let is_backlogged = !servers.has_permit();
         servers.change_queue(|queue| queue.ask(self.id, Instant::now()));
         let turn = poll_fn(|cx| {
             if locked(&servers.queue).take_turn(self.id, cx.waker().clone()) {
@@ -68,7 +69,12 @@ impl Place {
                 Poll::Pending
             }
         });
-        servers.wait_queued(turn, limit).await
+        let permit = servers.wait_queued(turn, limit).await?;
+        // A backlog leaves the next calls as little time as this one, so they count as short.
+        if is_backlogged {
+            limit.begun = limit.now;
+        }
+        Ok(permit)
     }
 
     /// Lets the next request for the lock follow. It does not wait for the reply, so the two share

@@ -11,6 +11,8 @@ pub(in crate::clerk) struct TimeLimit {
     pub(in crate::clerk) deadline: Instant,
     /// When the operation began, or resumed after a wait. Cached to save reading the clock.
     pub(in crate::clerk) now: Instant,
+    /// When the operation began, or left a backlog. All its steps share that time.
+    pub(super) begun: Instant,
     /// The caller's own deadline, which no wait for a permit extends.
     latest: Option<Instant>,
 }
@@ -23,6 +25,7 @@ impl TimeLimit {
             after,
             deadline: now + clamp(after),
             now,
+            begun: now,
             latest: None,
         }
     }
@@ -32,6 +35,7 @@ impl TimeLimit {
             after: deadline - now,
             deadline,
             now,
+            begun: now,
             latest: None,
         }
     }
@@ -48,13 +52,9 @@ impl TimeLimit {
         if outer.deadline <= self.deadline {
             self.after = outer.after;
             self.deadline = outer.deadline;
+            self.begun = outer.begun;
         }
         self
-    }
-
-    /// When the time limit started, or last restarted. The steps of an operation share that time.
-    pub(in crate::clerk) fn start(&self) -> Instant {
-        self.deadline - clamp(self.after)
     }
 
     /// Continues after a wait. The timeout restarts from the last `progress` of earlier calls.

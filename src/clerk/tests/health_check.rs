@@ -211,3 +211,22 @@ async fn an_idle_clerk_does_not_search_after_a_long_call_that_its_session_did_no
     }
     assert_eq!(searching, []);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_search_follows_a_long_call_that_a_backlog_has_left_no_time_to_hedge() {
+    let pair = Pair::up().await;
+    let clerk = pair.clerk().await;
+    sleep(LIMIT).await;
+    pair.a.on_every_call(Reply::Never);
+    pair.a.set_role(None);
+    let permits = std::iter::from_fn(|| clerk.shared.servers.try_acquire_permit());
+    let permits: Vec<_> = permits.collect();
+    let backlog = async {
+        sleep(TIMEOUT - LIMIT).await;
+        drop(permits);
+    };
+    let (locked, ()) = tokio::join!(clerk.lock("x"), backlog);
+    locked.expect_err("no reply");
+    sleep(2 * ATTEMPT_TIMEOUT).await;
+    assert_eq!(timeout(LIMIT, clerk.lock("y")).await, Ok(Ok(true)));
+}
