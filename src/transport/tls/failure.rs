@@ -48,7 +48,8 @@ fn rejection(error: &CertificateError) -> String {
             "is from a CA that this side does not trust, or lacks an intermediate".into()
         }
         CertificateError::ExpiredContext { .. } => {
-            "has expired, or one of its intermediates has: renew it".into()
+            "has expired, or one of its intermediates has: renew it, or check this machine's clock"
+                .into()
         }
         CertificateError::NotValidYetContext { .. } => {
             "is not valid yet: check the clocks of both machines".into()
