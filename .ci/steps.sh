@@ -308,6 +308,7 @@ check_benches() {
     from_conda redis-server || from_debian redis-server || true
     cargo test --locked --benches -- --test
     cargo test --locked --bench performance -- --test fleet --tls --only failover --fault kill
+    cargo test --locked --bench performance -- --test fleet --tls --only limit --fault kill
 }
 
 # The package and the image get the programs of the step `extras`, which have jemalloc as theirs do.

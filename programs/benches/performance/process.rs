@@ -1,5 +1,6 @@
 //! Starts child processes that end with this one, and reads from the kernel what they use.
 
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -91,6 +92,53 @@ impl CpuMeter {
     /// How many cores the processes have kept busy, on average.
     pub(crate) fn cores(&self) -> f64 {
         self.used().div_duration_f64(self.since.elapsed())
+    }
+}
+
+/// What the threads of a process have done, together.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Scheduled {
+    pub(crate) running: Duration,
+    /// How long they could have run, but had no processor.
+    pub(crate) waiting: Duration,
+}
+
+/// Reads the scheduler's account of a process from now on, which is finer than a [`CpuMeter`].
+pub(crate) struct ScheduleMeter {
+    pid: u32,
+    /// The last reading of each thread, which outlives the thread.
+    threads: BTreeMap<PathBuf, Scheduled>,
+    before: Scheduled,
+}
+
+impl ScheduleMeter {
+    pub(crate) fn start(pid: u32) -> Self {
+        let mut meter = Self {
+            pid,
+            threads: BTreeMap::new(),
+            before: Scheduled::default(),
+        };
+        meter.before = meter.read();
+        meter
+    }
+
+    pub(crate) fn read(&mut self) -> Scheduled {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.pid));
+        for thread in threads.expect("a running process on Linux").flatten() {
+            let path = thread.path().join("schedstat");
+            if let Ok(line) = fs::read_to_string(&path) {
+                let time = |column| Duration::from_secs_f64(field(&line, "", column) / 1e9);
+                let running = time(0);
+                let waiting = time(1);
+                self.threads.insert(path, Scheduled { running, waiting });
+            }
+        }
+        let running: Duration = self.threads.values().map(|it| it.running).sum();
+        let waiting: Duration = self.threads.values().map(|it| it.waiting).sum();
+        Scheduled {
+            running: running.saturating_sub(self.before.running),
+            waiting: waiting.saturating_sub(self.before.waiting),
+        }
     }
 }
 

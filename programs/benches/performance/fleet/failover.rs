@@ -36,7 +36,7 @@ pub(super) async fn measure(setup: &Setup, mut fleet: Fleet, faults: &[Fault], r
 }
 
 /// The holders' connections to the leader, and to the other servers.
-async fn connections(fleet: &Fleet) -> (usize, usize) {
+pub(super) async fn connections(fleet: &Fleet) -> (usize, usize) {
     network::connections(port(&fleet.deployment.leader_first().await.addresses()[0]))
 }
 

@@ -18,7 +18,7 @@ use crate::{TIMEOUT, process};
 const CLERKS_PER_HOST: usize = 1_000;
 
 /// How many clerks of a host connect at a time while the fleet starts.
-const GENTLY: usize = 16;
+pub(super) const GENTLY: usize = 16;
 
 const REPORT_INTERVAL: Duration = Duration::from_millis(200);
 

@@ -1,9 +1,11 @@
 //! Measures thousands of clerks that hold one lock each: what they cost, and whether they keep
 //! their locks when the leader fails or too many others arrive.
 
+mod duty_cycle;
 mod failover;
 pub(crate) mod holders;
 mod hosts;
+mod limit;
 mod network;
 mod restart;
 mod sessions;
@@ -17,6 +19,7 @@ use lockservice::service::ServerStatus;
 use tokio::time::sleep;
 
 use self::hosts::{Fleet, HostProgram};
+use self::limit::Spares;
 use crate::calls::Bystander;
 use crate::deployment::{Fault, Plan};
 use crate::process::{CpuMeter, pin, resident_bytes, this_program};
@@ -31,9 +34,16 @@ pub(crate) struct Options {
         "arrival,max-clients,max-connections,sessions",
     ])]
     only: Vec<Scenario>,
-    /// What happens to the leader in `failover`
+    /// What happens to the leader in `failover` and `limit`
     #[arg(long, value_delimiter = ',', default_value = "kill,hang,term")]
     fault: Vec<Fault>,
+    /// By how much `limit` slows the servers down, and so for how many clerks each one stands
+    #[arg(long, value_delimiter = ',', default_value = "3")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+    slowdown: Vec<u32>,
+    /// Which connections the clerks have to the followers in `limit`
+    #[arg(long, value_delimiter = ',', default_value = "lost")]
+    spares: Vec<Spares>,
     /// Which addresses the clerks know in `restart`
     #[arg(long, value_delimiter = ',', default_value = "all,one")]
     addresses: Vec<Addresses>,
@@ -78,6 +88,8 @@ enum Scenario {
     Cost,
     /// The leader fails
     Failover,
+    /// The leader fails, and the servers get a fraction of a core; best with `--holders 1000`
+    Limit,
     /// Each server is restarted in turn, the leader last
     Restart,
     /// All holders die at once
@@ -175,6 +187,9 @@ async fn run_scenarios(setup: &Setup, options: &Options, runs: u32) {
             expiry(setup, fleet).await;
         }
     }
+    if wants(Scenario::Limit) {
+        limits(setup, options, runs).await;
+    }
     for &addresses in options
         .addresses
         .iter()
@@ -216,6 +231,18 @@ async fn run_scenarios(setup: &Setup, options: &Options, runs: u32) {
             let mut setup = setup.clone();
             setup.holders *= factor;
             sessions::measure(setup).await;
+        }
+    }
+}
+
+async fn limits(setup: &Setup, options: &Options, runs: u32) {
+    for &spares in &options.spares {
+        for &fault in &options.fault {
+            for &slowdown in &options.slowdown {
+                for _ in 0..runs {
+                    limit::measure(setup, spares, fault, slowdown).await;
+                }
+            }
         }
     }
 }
