@@ -113,7 +113,15 @@ impl Trust {
             None => pending().boxed(),
         };
         #[cfg(feature = "tls")]
-        if let (Some(tls), Some(Security::Tls { chain, helper, .. })) = (&self.tls, security) {
+        if let Some(tls) = &self.tls
+            && let Some(Security::Tls {
+                chain,
+                helper,
+                verified_by,
+                ..
+            }) = security
+        {
+            let verified_by = *verified_by;
             let tls = tls.clone();
             let chain = chain.clone();
             let helper = helper.clone();
@@ -121,7 +129,9 @@ impl Trust {
                 tokio::select! {
                     biased;
                     why = changes => why,
-                    () = tls.distrusts(chain, helper) => "its certificate is not valid now",
+                    () = tls.distrusts(chain, verified_by, helper) => {
+                        "its certificate is not valid now"
+                    }
                 }
             });
         }

@@ -49,6 +49,8 @@ pub(crate) enum Security {
         helper: Handle,
         /// The configuration that the certificates are verified against.
         tls: super::Tls,
+        /// The digest of the files by which the handshake has verified the certificates.
+        verified_by: u64,
     },
     /// TLS, and the dialer speaks HTTP and has no certificate.
     #[cfg(feature = "tls")]

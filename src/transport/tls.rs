@@ -17,6 +17,8 @@ mod own;
 mod pem;
 mod recheck;
 mod revocation;
+#[cfg(test)]
+mod tests;
 mod verifier;
 mod x509;
 
@@ -267,10 +269,22 @@ impl Tls {
 
     /// Waits until a client with these certificates is no longer accepted: they have expired or
     /// were revoked, or their CA is no longer trusted. The verification runs on the `helper`
-    /// runtime, because it takes long for many clients.
+    /// runtime, because it takes long for many clients. The handshake has done the first one, with
+    /// the files whose digest is `verified_by`.
     #[cfg(feature = "server")]
-    pub(crate) async fn distrusts(&self, chain: Arc<[CertificateDer<'static>]>, helper: Handle) {
+    pub(crate) async fn distrusts(
+        &self,
+        chain: Arc<[CertificateDer<'static>]>,
+        verified_by: u64,
+        helper: Handle,
+    ) {
         let mut loaded = self.loaded.subscribe();
+        let left = loaded
+            .borrow_and_update()
+            .keeps_verdict_for(&chain, verified_by);
+        if let Some(left) = left {
+            let _ = timeout(left, loaded.changed()).await;
+        }
         loop {
             let now = loaded.borrow_and_update().clone();
             let chain = chain.clone();

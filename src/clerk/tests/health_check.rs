@@ -209,7 +209,7 @@ async fn an_idle_clerk_does_not_search_after_a_long_call_that_its_session_did_no
             searching.push(pause);
         }
     }
-    assert_eq!(searching, []);
+    assert!(searching.is_empty(), "{searching:?}");
 }
 
 #[tokio::test(start_paused = true)]

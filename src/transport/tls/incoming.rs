@@ -2,9 +2,11 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::num::NonZero;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
+use std::thread::available_parallelism;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -24,26 +26,40 @@ use crate::transport::{Accept, Addr, Listener, Stream, farewell};
 /// The first byte of a TLS connection: the type of its first record, a handshake.
 const HANDSHAKE: u8 = 0x16;
 
-/// By how many connections a listener may be ahead of the thread for handshakes. Others wait in the
-/// kernel's queue, where their timeout does not run. If a whole fleet were accepted, each handshake
-/// would time out half done. A silent connection gives the thread no work, and so delays nobody.
+/// By how many connections a listener may be ahead of all threads for handshakes. Others wait in
+/// the kernel's queue, where their timeout does not run. If a whole fleet were accepted, each
+/// handshake would time out half done. A silent connection causes no work, and so delays nobody.
 const MAX_AHEAD: usize = 256;
 
-/// A thread for handshakes, and for certificates that are checked again. Each takes up to half a
+/// The most threads for handshakes. More would only wait for the serving thread, which accepts each
+/// connection and answers its first requests.
+const MAX_THREADS: usize = 4;
+
+/// How many threads do handshakes in a process with so many `cores`. One core is left for serving.
+fn threads_for(cores: usize) -> usize {
+    cores.saturating_sub(1).clamp(1, MAX_THREADS)
+}
+
+/// Threads for handshakes, and for certificates that are checked again. Each takes up to half a
 /// millisecond of processor time, which is long for the thread that answers requests and other
 /// servers.
 #[derive(Debug)]
 pub(super) struct Handshakes {
     runtime: Option<Runtime>,
-    /// An empty task for each recent connection. The task ends when the thread has caught up with
-    /// that connection.
+    /// An empty task for each recent connection. The threads share one queue, so the task ends when
+    /// any of them has caught up with that connection.
     markers: VecDeque<JoinHandle<()>>,
 }
 
 impl Handshakes {
     pub(super) fn new() -> io::Result<Self> {
+        let cores = available_parallelism().map_or(1, NonZero::get);
+        Self::with_threads(threads_for(cores))
+    }
+
+    fn with_threads(threads: usize) -> io::Result<Self> {
         let mut runtime = Builder::new_multi_thread();
-        let runtime = runtime.worker_threads(1).thread_name("tls").build()?;
+        let runtime = runtime.worker_threads(threads).thread_name("tls").build()?;
         Ok(Self {
             runtime: Some(runtime),
             markers: VecDeque::new(),
@@ -70,7 +86,7 @@ impl Handshakes {
 impl Drop for Handshakes {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
-            // A plain drop would wait for the runtime's thread, which Tokio forbids in async code.
+            // A plain drop would wait for the runtime's threads, which Tokio forbids in async code.
             runtime.shutdown_background();
         }
     }
@@ -165,7 +181,12 @@ async fn open(
     // request, so that it can respond with the reason for a rejection.
     let rechecked = chain.clone().filter(|_| !tls.is_http);
     let _ = security.set(match chain {
-        Some(chain) => Security::Tls { chain, helper, tls },
+        Some(chain) => Security::Tls {
+            chain,
+            helper,
+            tls,
+            verified_by: loaded.digest,
+        },
         None if tls.is_http => Security::Anonymous,
         None => Security::AccessToken(AccessToken::receive(&mut stream).await?),
     });
@@ -233,24 +254,47 @@ impl AsyncWrite for Accepted {
 #[cfg(test)]
 mod tests {
     use std::future::poll_fn;
-    use std::sync::mpsc::sync_channel;
+    use std::sync::mpsc::{SyncSender, sync_channel};
+    use std::time::Duration;
+
+    use tokio::sync::oneshot;
+    use tokio::time::timeout;
 
     use super::*;
 
+    /// Keeps one more thread busy, as a handshake does, until the result is dropped.
+    async fn occupy_thread(handshakes: &mut Handshakes) -> SyncSender<()> {
+        let (begin, begun) = oneshot::channel();
+        let (end, ended) = sync_channel(0);
+        handshakes.admit().spawn(async move {
+            let _ = begin.send(());
+            ended.recv()
+        });
+        let begun = timeout(Duration::from_mins(1), begun).await;
+        begun.expect("a thread is free").expect("it runs");
+        end
+    }
+
     #[tokio::test]
-    async fn connections_wait_while_the_thread_for_handshakes_is_behind() {
-        let mut handshakes = Handshakes::new().expect("a thread");
-        let (step, steps) = sync_channel(0);
-        handshakes
-            .admit()
-            .spawn(async move { steps.iter().count() });
-        step.send(()).expect("the thread is busy from now on");
-        for _ in 0..MAX_AHEAD {
+    async fn handshakes_overlap_and_connections_wait_while_all_threads_are_behind() {
+        for threads in 1..=MAX_THREADS {
+            let mut handshakes = Handshakes::with_threads(threads).expect("threads");
+            let mut busy = Vec::new();
+            for _ in 0..threads {
+                busy.push(occupy_thread(&mut handshakes).await);
+            }
+            for _ in 0..MAX_AHEAD {
+                poll_fn(|cx| handshakes.poll_ready(cx)).await;
+                handshakes.admit();
+            }
+            assert_eq!(poll_fn(|cx| handshakes.poll_ready(cx)).now_or_never(), None);
+            busy.pop();
             poll_fn(|cx| handshakes.poll_ready(cx)).await;
-            handshakes.admit();
         }
-        assert_eq!(poll_fn(|cx| handshakes.poll_ready(cx)).now_or_never(), None);
-        drop(step);
-        poll_fn(|cx| handshakes.poll_ready(cx)).await;
+    }
+
+    #[test]
+    fn handshakes_leave_a_core_for_serving() {
+        assert_eq!([1, 2, 3, 5, 64].map(threads_for), [1, 1, 2, 4, 4]);
     }
 }

@@ -20,6 +20,7 @@ use super::http::HttpConfigs;
 use super::own;
 use super::revocation::Revoked;
 use super::verifier::Authorities;
+use super::x509::Certificate;
 use crate::user_file::FileKind;
 
 /// The ALPN protocol that both sides must name. Other kinds of server do not know it.
@@ -98,6 +99,22 @@ impl Loaded {
     pub(super) fn has_revoked(&self, chain: &[CertificateDer<'_>], at: UnixTime) -> bool {
         let server = self.server.as_ref();
         server.is_some_and(|server| server.clients.has_revoked(chain, at))
+    }
+
+    /// How long a handshake's verdict on `chain` still holds, if it was reached with the files
+    /// whose digest is `verified_by`. None if the certificates must be verified again.
+    pub(super) fn keeps_verdict_for(
+        &self,
+        chain: &[CertificateDer<'_>],
+        verified_by: u64,
+    ) -> Option<Duration> {
+        if self.digest != verified_by {
+            return None;
+        }
+        let end = |cert: &CertificateDer<'_>| Some(Certificate::parse(cert)?.not_after);
+        let ends: Vec<_> = chain.iter().map(end).collect::<Option<_>>()?;
+        let first_end = ends.into_iter().min()?;
+        first_end.duration_since(SystemTime::now()).ok()
     }
 
     fn with_access_token(token: &Path, ca: &Path) -> Result<Self, TlsError> {

@@ -77,24 +77,38 @@ impl ClientCertificate {
     /// Safe.
     pub async fn invalidated(&self) {
         let security = self.security.as_deref().and_then(OnceLock::get);
-        let Some(Security::Tls { chain, tls, .. }) = security else {
+        let Some(Security::Tls {
+            chain,
+            tls,
+            verified_by,
+            ..
+        }) = security
+        else {
             return pending().await;
         };
         let mut loaded = tls.loaded.subscribe();
         loop {
             let now = loaded.borrow_and_update().clone();
-            let Some(until) = self.valid_until(chain, &now) else {
+            let Some(until) = self.valid_until(chain, *verified_by, &now) else {
                 return;
             };
             let _ = timeout_at(until, loaded.changed()).await;
         }
     }
 
-    fn valid_until(&self, chain: &[CertificateDer<'_>], loaded: &Loaded) -> Option<Instant> {
+    fn valid_until(
+        &self,
+        chain: &[CertificateDer<'_>],
+        verified_by: u64,
+        loaded: &Loaded,
+    ) -> Option<Instant> {
         let now = Instant::now();
         let mut accepted = self.accepted.lock().unwrap_or_else(PoisonError::into_inner);
         if !accepted.is_some_and(|(digest, until)| digest == loaded.digest && now < until) {
-            let left = loaded.server.as_ref()?.accepts_for(chain)?;
+            let verify = || loaded.server.as_ref()?.accepts_for(chain);
+            let left = loaded
+                .keeps_verdict_for(chain, verified_by)
+                .or_else(verify)?;
             *accepted = Some((loaded.digest, now + left));
         }
         accepted.map(|(_, until)| until)

@@ -11,7 +11,10 @@ use lockservice::{Addr, Network, SystemNetwork};
 use rcgen::CertificateParams;
 use rustix::process::Signal;
 use time::OffsetDateTime;
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::io::{
+    AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader, DuplexStream,
+    copy_bidirectional, duplex,
+};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::client::TlsStream;
@@ -277,6 +280,62 @@ async fn the_connection_of_a_clerk_is_closed() {
     .await;
 }
 
+/// Lets the server begin a handshake with its old files, and finish it after the withdrawal.
+async fn connect_during_withdrawal(
+    site: &Site,
+    address: &str,
+    oddity: Oddity,
+) -> TlsStream<DuplexStream> {
+    let (near, mut far) = duplex(1 << 16);
+    let name = HOSTS[0].try_into().expect("an address");
+    let relay = async {
+        let mut server = TcpStream::connect(address).await.expect("it listens");
+        let mut hello = Vec::with_capacity(1 << 16);
+        far.read_buf(&mut hello).await.expect("a hello");
+        server.write_all(&hello).await.expect("it is sent");
+        server.peek(&mut [0]).await.expect("a reply");
+        site.withdraw().await;
+        tokio::spawn(async move { copy_bidirectional(&mut far, &mut server).await });
+    };
+    let (stream, ()) = tokio::join!(client(&site.app, oddity).connect(name, near), relay);
+    stream.expect("a handshake")
+}
+
+#[tokio::test]
+async fn a_reload_during_the_handshake_is_noticed() {
+    for withdrawal in [Withdrawal::Revocation, Withdrawal::RemovalOfCa] {
+        let site = Site::start(withdrawal).await;
+        let address = &site.pair.addresses[0];
+        // Apart from that offer, this client is like ours.
+        let mut stream = connect_during_withdrawal(&site, address, Oddity::Resumes).await;
+        let _ = stream.write_all(&preface()).await;
+        site.pair.logs(0, "its certificate is not valid now").await;
+        let closed = timeout(TIMEOUT, stream.read_to_end(&mut Vec::new()))
+            .await
+            .is_ok();
+        assert!(closed, "{withdrawal:?}");
+
+        let site = Site::start(withdrawal).await;
+        let address = site.http.addr().to_string();
+        let mut stream = connect_during_withdrawal(&site, &address, Oddity::Http).await;
+        let request = format!("{} HTTP/1.1\r\nHost: {address}\r\n\r\n", acquire("late"));
+        stream
+            .write_all(request.as_bytes())
+            .await
+            .expect("it is sent");
+        let mut status = [0; 12];
+        stream.read_exact(&mut status).await.expect("a response");
+        assert_eq!(&status, b"HTTP/1.1 503", "{withdrawal:?}");
+    }
+}
+
+/// The bytes with which a client opens a connection.
+fn preface() -> Vec<u8> {
+    let preface = include_str!("../compatibility/0.3.0/preface.txt").trim();
+    let byte = |at| u8::from_str_radix(&preface[2 * at..][..2], 16).expect("hexadecimal");
+    (0..preface.len() / 2).map(byte).collect()
+}
+
 /// The task that closes connections checks certificates on another thread, which takes a moment.
 #[tokio::test]
 async fn a_request_that_follows_a_late_preface_is_not_executed() {
@@ -286,10 +345,7 @@ async fn a_request_that_follows_a_late_preface_is_not_executed() {
     // Once this second connection is established, the server has verified the first one too.
     assert_eq!(site.pair.connect(&site.app), Ok(()));
     site.withdraw().await;
-    let preface = include_str!("../compatibility/0.3.0/preface.txt").trim();
-    let byte = |at| u8::from_str_radix(&preface[2 * at..][..2], 16).expect("hexadecimal");
-    let preface: Vec<_> = (0..preface.len() / 2).map(byte).collect();
-    let _ = stream.write_all(&preface).await;
+    let _ = stream.write_all(&preface()).await;
     let _ = stream.flush().await;
     let welcome = timeout(TIMEOUT, stream.read_u8()).await;
     assert!(matches!(welcome, Ok(Err(_))), "{welcome:?}");
