@@ -5,6 +5,7 @@ mod dials;
 mod discovery;
 mod failover;
 mod fake;
+mod fallback;
 mod guard;
 mod health_check;
 mod inspect;

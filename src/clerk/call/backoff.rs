@@ -38,6 +38,11 @@ pub(in crate::clerk) fn jittered(pause: Duration) -> Duration {
     half.with_jitter().build().next().unwrap_or(pause)
 }
 
+/// Returns one of 500,000 numbers. It comes from the jitter's generator, so one seed decides both.
+pub(super) fn random_number() -> usize {
+    jittered(Duration::from_secs(1)).subsec_micros() as usize
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

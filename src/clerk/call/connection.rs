@@ -153,6 +153,11 @@ impl Connection {
         locked(&self.state).live.is_some()
     }
 
+    /// How long the last successful dial took.
+    pub(super) fn dial_time(&self) -> Option<Duration> {
+        locked(&self.state).live.as_ref().map(|it| it.dial_time)
+    }
+
     /// Returns the connection if it needs no dial.
     pub(in crate::clerk) fn open(&self) -> Option<Arc<Live>> {
         locked(&self.state).live.clone().filter(|it| it.is_open())

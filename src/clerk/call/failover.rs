@@ -172,7 +172,14 @@ impl<'a> Failover<'a> {
     /// Returns when to ask which server; none while attempts run at all of them.
     fn next_attempt(&self, now: Instant) -> Option<(Instant, usize)> {
         let preferred = self.position(&self.servers.preferred()).unwrap_or(0);
-        let servers: Vec<_> = self.tracks.iter().map(Track::candidate).collect();
+        let mut servers: Vec<_> = self.tracks.iter().map(Track::candidate).collect();
+        // A caller waits for a call, so a call keeps the user's order.
+        if self.policy.is_renewal()
+            && let Some(fallback) = self.servers.fallback(&self.tracks[preferred].server)
+            && let Some(index) = self.position(&fallback)
+        {
+            servers[index].is_fallback = true;
+        }
         retry_policy::next_attempt(&servers, preferred, now.max(self.paused_until))
     }
 
@@ -425,6 +432,7 @@ impl Track {
             tries: self.report.attempts,
             needs_dial: self.server.open().is_none(),
             is_unproven: self.server.is_unproven(),
+            is_fallback: false,
         }
     }
 

@@ -160,6 +160,8 @@ pub(super) struct Candidate {
     pub(super) needs_dial: bool,
     /// Whether the address was advertised but never reached. It may be unroutable from here.
     pub(super) is_unproven: bool,
+    /// Whether the clerk has drawn this server as the first to dial after the preferred one.
+    pub(super) is_fallback: bool,
 }
 
 impl RetryPolicy {
@@ -345,8 +347,8 @@ impl Candidate {
 
 /// Returns when to ask which of the `servers`; none while attempts run at all of them.
 ///
-/// Ties go to the server with the fewest tries, then to a connected server, and then in list
-/// order from the `preferred` server on.
+/// Ties go to the server with the fewest tries, then to a connected server, the `preferred` server
+/// and the fallback, and then in list order from the `preferred` server on.
 pub(super) fn next_attempt(
     servers: &[Candidate],
     preferred: usize,
@@ -362,6 +364,8 @@ pub(super) fn next_attempt(
             at,
             server.tries,
             server.needs_dial,
+            index != preferred,
+            !server.is_fallback,
             index < preferred,
             index,
         ))

@@ -21,7 +21,7 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::backoff::jittered;
+use super::backoff::{jittered, random_number};
 use super::connection::{Connection, Dialer, Live};
 use super::retry_policy::RedialDelays;
 use super::send_queue::SendQueue;
@@ -32,6 +32,10 @@ use crate::config::{
 use crate::service::ServerStatus;
 use crate::transport::{Addr, Servers};
 use crate::types::{ClusterId, LockName};
+
+/// A server is about as near as another if its last dial took at most this much longer. 30 ms: a
+/// tenth of the default hedge delay, and less than a dial to another region takes.
+const NEAR_DIAL: Duration = Duration::from_millis(30);
 
 /// Each runtime has its own line for a lock, so one that is blocked holds up no other.
 pub(super) type Queue = SendQueue<(runtime::Id, LockName), Waker>;
@@ -54,6 +58,8 @@ pub(in crate::clerk) struct ServerList {
     discovers: bool,
     state: Mutex<State>,
     spares: OnceLock<AbortOnDropHandle<()>>,
+    /// The random number that decides the [fallback](Self::fallback).
+    lot: OnceLock<usize>,
 }
 
 /// The connection on which requests are sent first.
@@ -73,6 +79,8 @@ struct State {
     is_disconnected: bool,
     /// The advertised addresses that were not given.
     learned: Vec<Arc<Connection>>,
+    /// The advertised name of a server that the clerk knows by another name.
+    alias: Option<Addr>,
     /// The cluster that advertised them, and how much of its log the server had applied.
     source: Option<(ClusterId, Option<u64>)>,
     /// The search for the leader.
@@ -127,6 +135,7 @@ impl ServerList {
             discovers,
             state: Mutex::default(),
             spares: OnceLock::new(),
+            lot: OnceLock::new(),
         })
     }
 
@@ -145,6 +154,7 @@ impl ServerList {
             health_checks: Mutex::default(),
             state: Mutex::default(),
             spares: OnceLock::new(),
+            lot: self.lot.clone(),
             ..*self
         })
     }
@@ -228,9 +238,29 @@ impl ServerList {
         if self.is_disconnected() || others.iter().any(|server| server.open().is_some()) {
             return;
         }
-        if let Some(spare) = others.iter().min_by_key(|server| server.is_unreached()) {
+        let first = || others.iter().min_by_key(|it| it.is_unreached()).cloned();
+        if let Some(spare) = self.fallback(silent).or_else(first) {
             spare.dial_as_spare();
         }
+    }
+
+    /// The server that a holder dials first if it leaves `failed`. Each clerk draws it from the
+    /// nearest ones, so that those share the handshakes of a fleet.
+    pub(super) fn fallback(&self, failed: &Arc<Connection>) -> Option<Arc<Connection>> {
+        let alias = locked(&self.state).alias.clone();
+        let mut others = self.all();
+        others.retain(|it| !Arc::ptr_eq(it, failed) && Some(&it.addr) != alias.as_ref());
+        others.retain(|it| it.open().is_none() && !it.is_unreached());
+        // A server that was never dialled may be at any distance.
+        let distance = |server: &Arc<Connection>| server.dial_time().unwrap_or(Duration::MAX);
+        let nearest = others.iter().map(distance).min()?;
+        others.retain(|it| distance(it).saturating_sub(nearest) <= NEAR_DIAL);
+        let lot = if others.len() > 1 {
+            *self.lot.get_or_init(random_number)
+        } else {
+            0
+        };
+        others.get(lot.checked_rem(others.len())?).cloned()
     }
 
     /// Dials `server` again if it keeps refusing requests, and no other one is connected. The old
@@ -341,6 +371,7 @@ impl ServerList {
             })
         };
         state.learned = addresses.into_iter().map(connect).collect();
+        state.alias = own;
         state.source = Some((cluster, applied));
     }
 }

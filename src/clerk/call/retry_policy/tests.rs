@@ -92,6 +92,7 @@ fn a_running_attempt_delays_the_next_server_unless_only_that_one_is_proven() {
         tries: 0,
         needs_dial,
         is_unproven,
+        is_fallback: false,
     };
     let next = |is_unproven, next| {
         let running = server(call(now).connecting(now), true, is_unproven);
@@ -114,6 +115,7 @@ fn the_least_tried_server_comes_first_then_a_connected_one_then_the_preferred_on
             tries,
             needs_dial,
             is_unproven: false,
+            is_fallback: false,
         });
         next_attempt(&servers, 1, now).map(|it| it.1)
     };
