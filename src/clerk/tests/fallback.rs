@@ -124,6 +124,21 @@ async fn no_holder_draws_a_discovered_follower_before_one_that_it_has_reached() 
     }
 }
 
+/// The early dial of a spare shows which follower to avoid.
+#[tokio::test(start_paused = true)]
+async fn a_holder_that_has_drawn_a_black_hole_leaves_a_hung_leader_no_later() {
+    let black_holed: Delay = |addr, _| TIME_TO_LIVE * u32::from(addr == ALL[2]);
+    let mut times = Vec::new();
+    for _ in 0..CLERKS {
+        let site = Site::cold(&ALL[..1], black_holed).await;
+        site.fail_leader(Fault::Hang);
+        let renewed = site.members[1].was_asked_to(Kind::KeepAlive, 1);
+        times.push(timed(renewed).await.1);
+    }
+    times.sort();
+    assert!(times[CLERKS - 1] <= times[0] + SOON, "{times:?}");
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_call_fails_over_in_the_order_of_the_list() {
     let black_holed: Delay = |addr, _| TIME_TO_LIVE * u32::from(addr == ALL[2]);
