@@ -451,7 +451,7 @@ impl Network for TlsNetwork {
                 let problem = "a server needs a certificate, not an access token";
                 return Err(io::Error::new(io::ErrorKind::InvalidInput, problem));
             }
-            let handshakes = Handshakes::new()?;
+            let handshakes = Handshakes::new(self.tls.is_http)?;
             Ok(Listener::new(Incoming::new(
                 listener,
                 self.tls.clone(),

@@ -153,9 +153,20 @@ impl Connection {
         locked(&self.state).live.is_some()
     }
 
-    /// How long the last successful dial took.
-    pub(super) fn dial_time(&self) -> Option<Duration> {
-        locked(&self.state).live.as_ref().map(|it| it.dial_time)
+    /// How long the dial of a lost connection took. None if there is no such connection, or if a
+    /// later dial has failed or hangs. The early dial of a spare has just begun, and does not count.
+    pub(super) fn expected_dial_time(&self) -> Option<Duration> {
+        let state = locked(&self.state);
+        let is_reachable = match state.dial {
+            None => true,
+            Some(Dial::Running { .. }) => state.is_spare_dial,
+            Some(Dial::Failed(..)) => false,
+        };
+        let lost = state
+            .live
+            .as_ref()
+            .filter(|it| is_reachable && !it.is_open());
+        lost.map(|it| it.dial_time)
     }
 
     /// Returns the connection if it needs no dial.

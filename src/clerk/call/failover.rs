@@ -176,7 +176,7 @@ impl<'a> Failover<'a> {
         // A caller waits for a call, so a call keeps the user's order.
         if self.policy.is_renewal()
             && let Some(fallback) = self.servers.fallback(&self.tracks[preferred].server)
-            && let Some(index) = self.position(&fallback)
+            && let Some(index) = self.position(fallback)
         {
             servers[index].is_fallback = true;
         }

@@ -79,8 +79,6 @@ struct State {
     is_disconnected: bool,
     /// The advertised addresses that were not given.
     learned: Vec<Arc<Connection>>,
-    /// The advertised name of a server that the clerk knows by another name.
-    alias: Option<Addr>,
     /// The cluster that advertised them, and how much of its log the server had applied.
     source: Option<(ClusterId, Option<u64>)>,
     /// The search for the leader.
@@ -238,29 +236,33 @@ impl ServerList {
         if self.is_disconnected() || others.iter().any(|server| server.open().is_some()) {
             return;
         }
-        let first = || others.iter().min_by_key(|it| it.is_unreached()).cloned();
-        if let Some(spare) = self.fallback(silent).or_else(first) {
+        let fallback = self.fallback(silent);
+        let is_fallback = |server| fallback.is_some_and(|it| Arc::ptr_eq(it, server));
+        let spare = others
+            .iter()
+            .min_by_key(|it| (it.is_unreached(), !is_fallback(it)));
+        if let Some(spare) = spare {
             spare.dial_as_spare();
         }
     }
 
     /// The server that a holder dials first if it leaves `failed`. Each clerk draws it from the
     /// nearest ones, so that those share the handshakes of a fleet.
-    pub(super) fn fallback(&self, failed: &Arc<Connection>) -> Option<Arc<Connection>> {
-        let alias = locked(&self.state).alias.clone();
-        let mut others = self.all();
-        others.retain(|it| !Arc::ptr_eq(it, failed) && Some(&it.addr) != alias.as_ref());
-        others.retain(|it| it.open().is_none() && !it.is_unreached());
-        // A server that was never dialled may be at any distance.
-        let distance = |server: &Arc<Connection>| server.dial_time().unwrap_or(Duration::MAX);
-        let nearest = others.iter().map(distance).min()?;
-        others.retain(|it| distance(it).saturating_sub(nearest) <= NEAR_DIAL);
-        let lot = if others.len() > 1 {
+    ///
+    /// Only given servers that the clerk has reached take part. Any other may be distant or
+    /// unreachable, and drawing it would slow down a failover that the list's order makes fast.
+    pub(super) fn fallback(&self, failed: &Arc<Connection>) -> Option<&Arc<Connection>> {
+        let others = self.given.iter().filter(|it| !Arc::ptr_eq(it, failed));
+        let timed = others.filter_map(|it| Some((it, it.expected_dial_time()?)));
+        let mut timed: Vec<_> = timed.collect();
+        let nearest = timed.iter().map(|(_, time)| *time).min()?;
+        timed.retain(|(_, time)| *time <= nearest + NEAR_DIAL);
+        let lot = if timed.len() > 1 {
             *self.lot.get_or_init(random_number)
         } else {
             0
         };
-        others.get(lot.checked_rem(others.len())?).cloned()
+        Some(timed[lot % timed.len()].0)
     }
 
     /// Dials `server` again if it keeps refusing requests, and no other one is connected. The old
@@ -371,7 +373,6 @@ impl ServerList {
             })
         };
         state.learned = addresses.into_iter().map(connect).collect();
-        state.alias = own;
         state.source = Some((cluster, applied));
     }
 }

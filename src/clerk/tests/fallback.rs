@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::fake::Kind;
 use super::*;
-use crate::config::LEASE;
+use crate::config::{HOLDER_RETRY_PAUSE, LEASE};
 
 const ALL: [&str; 3] = ["memory:a", "memory:b", "memory:c"];
 
@@ -97,11 +97,9 @@ async fn fallbacks(given: &[&str], delay: Delay, fault: Fault) -> Vec<String> {
 
 #[tokio::test(start_paused = true)]
 async fn the_followers_share_the_handshakes_of_a_cold_fleet() {
-    for given in [&ALL[..], &ALL[..1]] {
-        for fault in [Fault::Kill, Fault::Hang] {
-            let dialled = fallbacks(given, |_, _| Duration::ZERO, fault).await;
-            assert_eq!(dialled, ALL[1..], "{given:?}, {fault:?}");
-        }
+    for fault in [Fault::Kill, Fault::Hang] {
+        let dialled = fallbacks(&ALL, |_, _| Duration::ZERO, fault).await;
+        assert_eq!(dialled, ALL[1..], "{fault:?}");
     }
 }
 
@@ -117,38 +115,45 @@ async fn no_holder_draws_a_follower_that_it_knows_to_be_distant_or_unreachable()
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_holder_draws_a_discovered_follower_before_one_that_it_has_reached() {
-    for fault in [Fault::Kill, Fault::Hang] {
-        let dialled = fallbacks(&ALL[..2], |_, _| Duration::ZERO, fault).await;
-        assert_eq!(dialled, [ALL[1]], "{fault:?}");
+async fn no_holder_draws_a_follower_that_it_has_only_discovered() {
+    for given in [&ALL[..1], &ALL[..2]] {
+        for fault in [Fault::Kill, Fault::Hang] {
+            let dialled = fallbacks(given, |_, _| Duration::ZERO, fault).await;
+            assert_eq!(dialled, [ALL[1]], "{given:?}, {fault:?}");
+        }
     }
 }
 
-/// The early dial of a spare shows which follower to avoid.
 #[tokio::test(start_paused = true)]
-async fn a_holder_that_has_drawn_a_black_hole_leaves_a_hung_leader_no_later() {
-    let black_holed: Delay = |addr, _| TIME_TO_LIVE * u32::from(addr == ALL[2]);
-    let mut times = Vec::new();
+async fn no_holder_draws_a_follower_that_has_stopped_answering_its_dials() {
+    let lost: Delay = |addr, earlier| TIME_TO_LIVE * u32::from(addr == ALL[2] && earlier != 2);
     for _ in 0..CLERKS {
-        let site = Site::cold(&ALL[..1], black_holed).await;
-        site.fail_leader(Fault::Hang);
+        let site = Site::cold(&ALL, lost).await;
+        let redialled = site.clerk.shared.servers.given[2].status(Instant::now() + SOON);
+        redialled.await.expect_err("it hangs");
+        site.fail_leader(Fault::Kill);
         let renewed = site.members[1].was_asked_to(Kind::KeepAlive, 1);
-        times.push(timed(renewed).await.1);
+        assert!(timed(renewed).await.1 <= HOLDER_RETRY_PAUSE + SOON);
     }
-    times.sort();
-    assert!(times[CLERKS - 1] <= times[0] + SOON, "{times:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_renewal_joins_the_dial_of_its_spare() {
+    // A redial ends just after the renewal's hedge is due.
+    let slow: Delay =
+        |addr, earlier| Duration::from_millis(2_300) * u32::from(addr != ALL[0] && earlier == 0);
+    assert_eq!(fallbacks(&ALL, slow, Fault::Hang).await, ALL[1..]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_call_fails_over_in_the_order_of_the_list() {
-    let black_holed: Delay = |addr, _| TIME_TO_LIVE * u32::from(addr == ALL[2]);
-    for (fault, expected) in [(Fault::Kill, Duration::ZERO), (Fault::Hang, HEDGE_DELAY)] {
+    for fault in [Fault::Kill, Fault::Hang] {
         for _ in 0..CLERKS {
-            let site = Site::cold(&ALL[..1], black_holed).await;
+            let site = Site::cold(&ALL, |_, _| Duration::ZERO).await;
             site.fail_leader(fault);
-            let (locked, elapsed) = timed(site.clerk.lock("y")).await;
-            assert_eq!(locked, Ok(true));
-            assert!(elapsed <= expected + SOON, "{fault:?}: {elapsed:?}");
+            assert_eq!(site.clerk.lock("y").await, Ok(true));
+            let calls = [1, 2].map(|follower| site.members[follower].calls().len());
+            assert_eq!(calls, [1, 0], "{fault:?}");
         }
     }
 }

@@ -52,7 +52,11 @@ pub(super) struct Handshakes {
 }
 
 impl Handshakes {
-    pub(super) fn new() -> io::Result<Self> {
+    /// The listeners for HTTP keep to one thread each, as a process may have a limit on threads.
+    pub(super) fn new(is_http: bool) -> io::Result<Self> {
+        if is_http {
+            return Self::with_threads(1);
+        }
         let cores = available_parallelism().map_or(1, NonZero::get);
         Self::with_threads(threads_for(cores))
     }

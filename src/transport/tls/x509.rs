@@ -1,6 +1,7 @@
 //! The fields of certificates and CRLs (RFC 5280) that webpki parses and does not expose.
 //!
-//! This reads only the operator's files, and certificates that webpki has verified.
+//! This reads the operator's files, and the chains of clients that webpki has accepted. Such a
+//! chain may include certificates that webpki has not used.
 
 use std::iter::from_fn;
 use std::time::SystemTime;

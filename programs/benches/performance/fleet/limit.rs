@@ -56,7 +56,7 @@ pub(super) async fn measure(setup: &Setup, spares: Spares, fault: Fault, slowdow
     let server_cpu: Vec<_> = servers.iter_mut().map(|it| it.read().running).collect();
     let hosts: Vec<_> = hosts.iter_mut().map(ScheduleMeter::read).collect();
     // A holder that has renewed once can still lose its lock while it moves to the new leader.
-    sleep((setup.lease * 3 / 2).saturating_sub(renewed_after)).await;
+    sleep(setup.lease).await;
     drop(duty_cycle);
 
     let (_, after) = fleet.deployment.leader().await;
@@ -65,11 +65,10 @@ pub(super) async fn measure(setup: &Setup, spares: Spares, fault: Fault, slowdow
     assert!(missing <= lost as u64, "a guard has outlived its lock");
     let longest = |time: fn(&_) -> Duration| hosts.iter().map(time).max().unwrap_or_default();
     let holders = setup.holders as f64;
-    let verdict = if longest(|it| it.running + it.waiting) > setup.lease / CLERKS_PART_OF_LEASE {
-        "no verdict, as the clerks were the limit".to_owned()
-    } else {
-        format!("{:.1} % lost", lost as f64 * 100.0 / holders)
-    };
+    let mut verdict = format!("{:.1} % lost", lost as f64 * 100.0 / holders);
+    if longest(|it| it.running + it.waiting) > setup.lease / CLERKS_PART_OF_LEASE {
+        verdict = format!("no verdict, as the clerks were the limit ({verdict})");
+    }
     println!(
         "{setup}, as {}, spares {}, {}: {verdict}; {:.2} dials per clerk; renewed within \
          {renewed_after:.1?}, at least {:.1?} of a lease left; CPU {server_cpu:.2?} servers; a \

@@ -34,7 +34,7 @@ pub(crate) struct Options {
         "arrival,max-clients,max-connections,sessions",
     ])]
     only: Vec<Scenario>,
-    /// What happens to the leader in `failover` and `limit`
+    /// What happens to the leader in `failover`, and but for `term` in `limit`
     #[arg(long, value_delimiter = ',', default_value = "kill,hang,term")]
     fault: Vec<Fault>,
     /// By how much `limit` slows the servers down, and so for how many clerks each one stands
@@ -237,7 +237,8 @@ async fn run_scenarios(setup: &Setup, options: &Options, runs: u32) {
 
 async fn limits(setup: &Setup, options: &Options, runs: u32) {
     for &spares in &options.spares {
-        for &fault in &options.fault {
+        // A drain is the leader's work, and only the survivors are slowed down.
+        for &fault in options.fault.iter().filter(|it| **it != Fault::Term) {
             for &slowdown in &options.slowdown {
                 for _ in 0..runs {
                     limit::measure(setup, spares, fault, slowdown).await;
