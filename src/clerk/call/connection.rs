@@ -154,7 +154,7 @@ impl Connection {
     }
 
     /// How long the dial of a lost connection took. None if there is no such connection, or if a
-    /// later dial has failed or hangs. The early dial of a spare has just begun, and does not count.
+    /// later dial has failed or hangs. The early dial of a spare has only just begun.
     pub(super) fn expected_dial_time(&self) -> Option<Duration> {
         let state = locked(&self.state);
         let is_reachable = match state.dial {

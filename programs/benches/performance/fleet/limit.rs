@@ -72,7 +72,8 @@ pub(super) async fn measure(setup: &Setup, spares: Spares, fault: Fault, slowdow
     println!(
         "{setup}, as {}, spares {}, {}: {verdict}; {:.2} dials per clerk; renewed within \
          {renewed_after:.1?}, at least {:.1?} of a lease left; CPU {server_cpu:.2?} servers; a \
-         process of clerks waited {:.0?} for a processor; {spare_connections} spare connections; {}",
+         process of clerks waited {:.0?} for a processor; {spare_connections} spare connections; \
+         {}",
         setup.holders as u64 * u64::from(slowdown),
         name(&spares),
         name(&fault),
