@@ -57,7 +57,7 @@ from_debian() {
 install_tools() {
     from_debian ip iproute2 && from_debian ss iproute2 && from_debian nft nftables &&
         from_debian curl && from_debian jq && from_debian openssl && from_debian python3 &&
-        from_debian zsh && from_debian fish &&
+        from_debian zsh && from_debian fish && from_debian sudo &&
         { [[ -f /usr/share/bash-completion/bash_completion ]] || from_debian bash-completion; }
 }
 

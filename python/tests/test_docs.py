@@ -11,7 +11,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
 from datetime import datetime
 from functools import partial
@@ -104,13 +104,29 @@ def test_a_def_route_keeps_its_lock_after_a_middleware_has_timed_out(rival: Clie
 
 
 def test_the_dependency_refuses_a_def_route(servers: Servers) -> None:
-    example = run_example("Depends")
+    example = run_example("AccountToken")
 
     @example["app"].post("/{account}", dependencies=[Depends(example["account_token"])])
     def route() -> None:
         pass
 
     assert asyncio.run(post(example["app"], "/10")) == 500
+
+
+def test_a_stream_keeps_its_lock_until_its_body_has_ended(rival: Client) -> None:
+    async def read_statement(account: int, token: int) -> AsyncIterator[str]:
+        for _ in range(2):
+            yield str(rival.show(f"account/{account}").locked)
+
+    async def get() -> str:
+        transport = httpx.ASGITransport(example["app"])
+        async with httpx.AsyncClient(transport=transport, base_url="http://test") as http:
+            return (await http.get("/accounts/11/statement")).text
+
+    example = run_example("AccountToken", read_statement=read_statement)
+    exec(recipe("StreamToken"), example)
+    assert asyncio.run(get()) == "TrueTrue"
+    assert not rival.show("account/11").locked
 
 
 def test_the_scheduled_job_stops_at_its_limit(servers: Servers) -> None:

@@ -43,7 +43,7 @@ pub(crate) fn ways() -> Vec<Way> {
         ("workers", single("At most five workers at once"), &[]),
         ("timer", single("A systemd timer"), &[Once]),
         ("cronjob", single("A Kubernetes CronJob"), &[Once]),
-        ("migration", single("A migration"), &[Once]),
+        ("migration", single("A script that runs once"), &[Once]),
     ];
     let pipeline = block("A lock across the steps of a pipeline");
     let pipeline = replace(pipeline, "--lease 30m", "--lease $CONTRACT_LEASE");

@@ -5,11 +5,14 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use lockservice::testkit::wait_until;
+use lockservice_test_support::skip::skip_without_root;
 use rustix::process::Signal;
 
 use super::{Ended, block, on_both_engines, recipe};
 use crate::support::group::{Group, TIMEOUT};
+use crate::support::lockc::LOCKC;
 use crate::support::program::Program;
+use crate::support::succeeds;
 
 /// Returns the command of a crontab's line with that schedule, without the loading of its
 /// variables, which `scripts/check-packages` tests.
@@ -115,13 +118,49 @@ async fn only_a_timeout_that_was_set_ends_the_wait_for_a_record() {
     .await;
 }
 
+#[tokio::test]
+async fn replicas_migrate_once_and_again_after_a_rollback() {
+    on_both_engines(async |group| {
+        let tool =
+            "mkdir running && { [ -e schema ] || echo migrated; touch schema; rmdir running; }";
+        group.install("migrate", tool).await;
+        for _ in 0..2 {
+            let replicas = join_all([(); 3].map(|()| group.script(recipe("A migration")))).await;
+            assert!(replicas.iter().all(|it| it.code == Some(0)), "{replicas:?}");
+            let printed: String = replicas.into_iter().map(|it| it.out).collect();
+            assert_eq!(printed, "migrated\n");
+            fs::remove_file(group.path().join("schema")).expect("it has migrated");
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_line_for_sudo_keeps_the_servers_and_runs_the_job_as_its_user() {
+    if !succeeds(&["sudo", "-n", "-E", "runuser", "-u", "nobody", "--", "true"]) {
+        return skip_without_root("it needs root and sudo, to run a job as another user");
+    }
+    let page = include_str!("../../../../../docs/processes.md");
+    let line = page.lines().find(|it| it.starts_with("sudo -E lockc run"));
+    // sudo has a search path of its own.
+    let line = line.expect("a line for sudo").replace("lockc", LOCKC);
+    let line = line.replace("-u app -- ./job", "-u nobody -- id -un");
+    on_both_engines(async |group| {
+        assert_eq!(group.script(&line).await.expect(0, ""), "nobody\n");
+        group.script("lockc lock jobs/worker").await.expect(0, "");
+        let beside = group.script(&line.replace(" run ", " run -n ")).await;
+        assert_eq!((beside.code, beside.out.as_str()), (Some(1), ""));
+    })
+    .await;
+}
+
 /// The commands of all recipes for jobs, without the syntax of a scheduler around them.
 fn commands_of_recipes() -> Vec<String> {
     let headings = [
         "A cron job on several machines",
         "A systemd timer",
         "A Kubernetes CronJob",
-        "A migration",
+        "A script that runs once",
     ];
     let text = headings.map(recipe).concat();
     let text = text.replace("\\\n", "").replace(",\n", ", ");
