@@ -39,7 +39,7 @@ use clap::CommandFactory as _;
 use tokio::io::BufReader;
 
 use self::args::{Cli, Command};
-use self::lazy_client::{Failure, LazyClient, NOBODY_LISTENS};
+use self::lazy_client::{Failure, LazyClient, nobody_listens_hint};
 use self::shell::{Executor, ShellError};
 use self::survey::{Wait, survey};
 use super::cluster::{ClientTlsOptions, Cluster};
@@ -232,7 +232,8 @@ async fn status(client: LazyClient, wait: Wait, json: bool) -> Exit {
         let servers = &client.cluster.servers;
         let early = format!("every attempt failed before the timeout of {timeout}");
         let message = if status.is_nobody_there() {
-            format!("no server of {servers} answered: {early}; {NOBODY_LISTENS}")
+            let hint = nobody_listens_hint(servers.addresses());
+            format!("no server of {servers} answered: {early}; {hint}")
         } else if status.has_full_server() {
             format!("no server of {servers} has room for another connection")
         } else if status.is_tls_refused() {

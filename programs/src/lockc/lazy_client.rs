@@ -15,6 +15,7 @@ use lockservice::clerk::{
 };
 use lockservice::inspect::LockChange;
 use lockservice::service::Verb;
+use lockservice::transport::{Addr, Servers};
 use lockservice::types::LockName;
 
 /// How much longer than the timeout a request waits for the clerk, whose own errors are more
@@ -54,13 +55,27 @@ where
 }
 
 /// The hint for when no server runs at all.
-pub(super) const NOBODY_LISTENS: &str =
-    "no server is running there: try `lockd dev`, or set --servers";
+const NOBODY_LISTENS: &str = "no server is running there: try `lockd dev`, or set --servers";
+
+/// Returns the hint for when none of the servers at these addresses runs.
+///
+/// A user whose variables were dropped must not start servers of their own, beside the real ones.
+pub(super) fn nobody_listens_hint<'a>(addresses: impl IntoIterator<Item = &'a Addr>) -> String {
+    if addresses.into_iter().eq(Servers::default().addresses()) {
+        format!(
+            "no servers were named other than the default ones (sudo and cron drop LOCK_SERVERS), \
+             and {NOBODY_LISTENS}"
+        )
+    } else {
+        NOBODY_LISTENS.to_owned()
+    }
+}
 
 fn hint(error: &Error) -> String {
     match error.unavailable() {
         Some(Unavailable::Unanswered { attempts, .. }) if nobody_listens(attempts) => {
-            format!("; {NOBODY_LISTENS}")
+            let addresses = attempts.servers().iter().map(|it| &it.address);
+            format!("; {}", nobody_listens_hint(addresses))
         }
         Some(Unavailable::Unanswered { attempts, .. }) if needs_tls(attempts) => {
             "; set --tls-cert, --tls-key and --tls-ca".to_owned()
@@ -225,5 +240,18 @@ impl LazyClient {
         if let Some(clerk) = self.clerk {
             clerk.close().await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_hint_first_says_that_no_servers_were_named_if_they_are_the_default_ones() {
+        let hint = nobody_listens_hint(Servers::default().addresses());
+        assert!(hint.starts_with("no servers were named"), "{hint}");
+        let named: Servers = "a:1,b:1".parse().expect("a list");
+        assert_eq!(nobody_listens_hint(named.addresses()), NOBODY_LISTENS);
     }
 }

@@ -30,6 +30,10 @@ pub(super) fn why_text(graph: &WaitGraph, now: SystemTime) -> String {
         }
     }
     text.push('\n');
+    // The servers do not tell a ticket from another session.
+    if !graph.is_deadlock() && graph.locks().iter().any(|lock| lock.waiters > 0) {
+        text.push_str("Each ticket is a session of its own, so a cycle of tickets is not seen.\n");
+    }
     text.push_str(&verdict(graph));
     text
 }
@@ -104,7 +108,8 @@ mod tests {
              b is held by 00000002/2, for 0 seconds, token 11; 2 wait\n  \
              00000002/2 waits for c, place 1\n\
              c is held, but by nobody; 1 waits\n\
-             \nNo deadlock."
+             \nEach ticket is a session of its own, so a cycle of tickets is not seen.\n\
+             No deadlock."
         );
         assert_eq!(text(&locks, "x"), "x is free\n\nNo deadlock.");
     }
