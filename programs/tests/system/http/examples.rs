@@ -338,6 +338,12 @@ async fn the_first_example_of_the_docs_repeats_a_503_and_exits_without_a_lock() 
     }
 }
 
+/// Points a script of the manual at the first of `LOCK_URLS`.
+fn at_first_url(script: &str) -> String {
+    let rest = script.strip_prefix("url=http://127.0.0.1:5190\n");
+    format!("url=${{LOCK_URLS%% *}}\n{}", rest.expect("it sets its URL"))
+}
+
 #[tokio::test]
 async fn the_poll_loop_of_the_docs_waits_for_the_lock() {
     let Some(api) = start_if_installed(Group::pair(), ["curl", "jq"]).await else {
@@ -345,10 +351,7 @@ async fn the_poll_loop_of_the_docs_waits_for_the_lock() {
     };
     let holder = api.open(0, "lease=1h").await;
     let token = api.acquire(0, &holder, "name=backup").await;
-    let script = format!(
-        "url=${{LOCK_URLS%% *}}\n{}echo $token",
-        documented("poll=true")
-    );
+    let script = at_first_url(documented("poll=true")) + "echo $token";
     let url = scripted_proxy(&api, &[Proxy::Resets, Proxy::Forwards, Proxy::Resets]).await;
     let mut job = Job::start(&url, "", &script);
     api.has_waiters(0, "backup", 1).await;
@@ -382,7 +385,7 @@ async fn the_job_of_the_docs_runs_until_it_has_succeeded_also_through_outages() 
         (api.urls(), "echo again", 0, ""),
     ] {
         let recipe = recipe.replace("./report", report);
-        let script = format!("url=${{LOCK_URLS%% *}}\n{recipe}");
+        let script = at_first_url(&recipe);
         let (status, out, err) = Job::start(&urls, "", &script).finish().await;
         assert_eq!((status, &*out), (code, output), "{err}");
         let (_, lock) = api.ask(0, "GET /v1/lock?name=reports/hourly", "", "").await;

@@ -24,5 +24,6 @@ async fn the_documented_policy_refuses_the_names_of_other_clusters() {
         cluster.lockc_as(&app, &["lock", name]).assert().code(code);
     }
     cluster.lockc_as(&app, &["show", "p18/a"]).assert().code(77);
+    cluster.lockc_as(&ops, &["lock", "p17/b"]).assert().code(0);
     cluster.lockc_as(&ops, &["lock", "p18/a"]).assert().code(77);
 }
