@@ -1,4 +1,4 @@
-# Builds and publishes a release. "Release" in CONTRIBUTING.md says what the registries must trust.
+# Builds and publishes a release. "Publishing" in RELEASING.md says what the registries must trust.
 name: Release
 
 on:

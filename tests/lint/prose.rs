@@ -21,11 +21,12 @@ const PLACES: [&str; 9] = [
 ];
 
 /// The pages at the root.
-const PAGES: [&str; 4] = [
+const PAGES: [&str; 5] = [
     "README.md",
     "ARCHITECTURE.md",
     "CONTRIBUTING.md",
     "CHANGELOG.md",
+    "RELEASING.md",
 ];
 
 fn collect(place: &Path, paths: &mut Vec<PathBuf>) {
