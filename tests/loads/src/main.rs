@@ -138,7 +138,7 @@ mod tests {
     #[test]
     fn a_few_cells_are_no_worse_than_recorded() {
         let recorded = parse(include_str!("../tables/current.txt")).unwrap();
-        let control = parse(include_str!("../tables/0.6.0.txt")).unwrap();
+        let control = parse(include_str!("../tables/control.txt")).unwrap();
         for name in [
             "150ms 50-clerks own-names hold-3s 7-trips all cold",
             "150ms 200-clerks own-names hold-3s 7-trips one hang",
