@@ -19,8 +19,6 @@ def main(engine: str, stack: contextlib.ExitStack) -> None:
     create_switch()
     deployment = Deployment(engine, stack)
     page = sections("deploy.md")
-    configuration, status = page.pop("A pair")
-    cable = page.pop("Pull a cable")
     if engine == "cluster":
         deployment.walk(page)
         FirstYear(deployment, stack).run()
@@ -29,6 +27,9 @@ def main(engine: str, stack: contextlib.ExitStack) -> None:
         deployment.try_unit()
         deployment.try_package()
     else:
+        pairs = sections("pairs.md")
+        configuration, status = pairs["Deploy a pair"]
+        cable = pairs["Pull a cable"]
         page = {heading: [for_a_pair(it) for it in blocks] for heading, blocks in page.items()}
         page["Configuration"] = [configuration]
         page["Start the servers"].append(status)

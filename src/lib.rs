@@ -5,7 +5,8 @@
 //!
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let clerk = Clerk::connect(Servers::new("10.0.0.1:5100", "10.0.0.2:5100")?).await?;
+//! let servers = Servers::of(["10.0.0.1:5100", "10.0.0.2:5100", "10.0.0.3:5100"])?;
+//! let clerk = Clerk::connect(servers).await?;
 //! // Waits for its turn, runs the closure under the lock, and releases the lock.
 //! clerk.with_guard("jobs/nightly", async |guard| println!("token {}", guard.token())).await?;
 //! # Ok(())

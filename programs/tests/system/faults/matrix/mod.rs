@@ -86,9 +86,9 @@ fn assert_waits_for_warnings(told: &Told, logs: &[(Who, &str)]) {
 #[test]
 fn the_matrix_has_every_failure_of_the_manual() {
     let clusters = include_str!("../../../../../docs/clusters.md");
-    let operations = include_str!("../../../../../docs/operations.md");
+    let pairs = include_str!("../../../../../docs/pairs.md");
     let of_cluster = [cluster::ROWS, cluster::RARER_ROWS].concat();
-    for (page, rows) in [(clusters, &of_cluster[..]), (operations, pair::ROWS)] {
+    for (page, rows) in [(clusters, &of_cluster[..]), (pairs, pair::ROWS)] {
         let (_, table) = page.split_once("| failure |").expect("the table");
         let lines = table
             .lines()

@@ -1,4 +1,4 @@
-//! The failures of a pair, from `docs/operations.md`. Its leader is the primary, and its follower
+//! The failures of a pair, from `docs/pairs.md`. Its leader is the primary, and its follower
 //! the backup.
 
 use lockservice::testkit::{Proxy, wait_until};
