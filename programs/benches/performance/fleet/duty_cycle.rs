@@ -29,7 +29,9 @@ impl DutyCycle {
                 let now = Instant::now();
                 let earned = (now - last_step) / slowdown;
                 last_step = now;
-                shares.iter_mut().for_each(|share| share.step(earned));
+                for share in &mut shares {
+                    share.step(earned);
+                }
             }
         });
         Self {
