@@ -85,7 +85,8 @@ pub(crate) fn run(seed: u64, spec: &RunSpec) -> Result<Run, String> {
     let performed = perform(seed, spec, &context);
     // A violation comes first, because it may be the cause of a later failure.
     let result = context.check_violations();
-    let result = result.and(context.replicas().check()).and(performed);
+    let result = result.and_then(|()| context.replicas().check());
+    let result = result.and(performed);
     let result = result.and_then(|simulated| evaluate(&context, simulated));
     let result = match PANICS.get() - panics {
         0 => result,

@@ -222,7 +222,7 @@ async fn the_search_follows_a_long_call_that_a_backlog_has_left_no_time_to_hedge
     let permits = std::iter::from_fn(|| clerk.shared.servers.try_acquire_permit());
     let permits: Vec<_> = permits.collect();
     let backlog = async {
-        sleep(TIMEOUT - LIMIT).await;
+        sleep(TIMEOUT.saturating_sub(LIMIT)).await;
         drop(permits);
     };
     let (locked, ()) = tokio::join!(clerk.lock("x"), backlog);

@@ -268,10 +268,10 @@ mod tests {
 
     /// Keeps one more thread busy, as a handshake does, until the result is dropped.
     async fn occupy_thread(handshakes: &mut Handshakes) -> SyncSender<()> {
-        let (begin, begun) = oneshot::channel();
+        let (announce, begun) = oneshot::channel();
         let (end, ended) = sync_channel(0);
         handshakes.admit().spawn(async move {
-            let _ = begin.send(());
+            let _ = announce.send(());
             ended.recv()
         });
         let begun = timeout(Duration::from_mins(1), begun).await;
