@@ -24,6 +24,7 @@ mod request_timer;
 mod return_path;
 mod rpc;
 mod scheduler;
+mod status;
 mod tenant;
 mod token_lead;
 mod trust;

@@ -3,10 +3,8 @@
 #![warn(clippy::wildcard_enum_match_arm)]
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use futures::FutureExt as _;
-use rustix::time::{ClockId, clock_gettime};
 use tarpc::trace;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -18,10 +16,10 @@ use super::return_path::{RequestHash, ReturnPath};
 use super::{Shared, audit};
 use crate::engine::{Arrival, RequestTrace};
 use crate::service::{
-    AccessStatus, Answer, Answers, Class, MAX_BATCH_REQUESTS, Refusal, Request, RequestHandler,
-    Resource, ServerStatus, sole_answer,
+    Answer, Answers, Class, MAX_BATCH_REQUESTS, Refusal, Request, RequestHandler, Resource,
+    ServerStatus, sole_answer,
 };
-use crate::types::{ClientAddress, ProcessId};
+use crate::types::ClientAddress;
 
 /// Answers the requests of one client.
 #[derive(Debug, Clone)]
@@ -210,52 +208,4 @@ impl RequestHandler for ClientHandler {
         // much memory as the largest handler.
         self.shared.status(access).map(Box::new).boxed().await
     }
-}
-
-impl Shared {
-    /// How the server sees itself and its peers.
-    pub(super) async fn status(&self, access: Option<AccessStatus>) -> ServerStatus {
-        let status = self.engine.status().await;
-        let version = env!("CARGO_PKG_VERSION").to_owned();
-        let limits = self.limits;
-        let own_limit = limits.memory.map(|_| limits.lock_bytes());
-        let uptime = self.started.elapsed();
-        let servers = self.engine.servers();
-        let (reason, peers) = self.engine.problems();
-        let is_full = self.clients.taken() >= limits.connections;
-        let stopping = self.drain.has_begun();
-        ServerStatus {
-            stopping,
-            // The clients of every release derive `whole` from this field.
-            in_sync: status.in_sync && !stopping,
-            tokens_ahead: self.token_lead(status.highest_token).map(|it| it.ahead),
-            address: self.engine.address().to_string(),
-            servers: servers.iter().map(ToString::to_string).collect(),
-            leader: self.engine.leader(&status).map(|it| it.to_string()),
-            server: self.me,
-            state_limit: status.state_limit.or(own_limit),
-            memory_limit: limits.memory,
-            uptime,
-            process: ProcessId::of_this_process(),
-            cpu_time: cpu_time(),
-            busy_poll: self.timing.busy_poll,
-            version,
-            #[cfg(feature = "tls")]
-            certificate: self.trust.valid_for(),
-            #[cfg(not(feature = "tls"))]
-            certificate: None,
-            access,
-            timing: self.engine.timing(),
-            reason,
-            peers,
-            connection_limit_reached: is_full.then_some(limits.connections as u64),
-            ..status
-        }
-    }
-}
-
-/// The processor time that this process has used.
-fn cpu_time() -> Duration {
-    let used = clock_gettime(ClockId::ProcessCPUTime);
-    Duration::try_from(used).unwrap_or_default()
 }

@@ -14,7 +14,7 @@
 //! A backup *relays* its own clients' requests to the primary (`relay_table.rs`). Failover takes
 //! three more files: `timers.rs` starts a probe, `probes.rs` interprets the result, and `roles.rs`
 //! changes the role. If the peer is merely silent, `connectivity.rs` asks if this server is the
-//! one that is cut off. Without an isolation address, `isolation.rs` infers that from the clients'
+//! one that is cut off. Without an isolation address, `inference.rs` infers that from the clients'
 //! traffic. If both servers have continued alone, `split_brain.rs` decides whose state survives.
 //!
 //! A *replication stream* is the connection on which a primary forwards. The primary dials it and
@@ -27,8 +27,8 @@ mod connectivity;
 mod event;
 mod failure_detector;
 mod forward;
+mod inference;
 mod io;
-mod isolation;
 mod pending_answers;
 mod primary;
 mod probes;
@@ -36,6 +36,7 @@ mod relay_table;
 mod replication_queue;
 mod replication_stream;
 mod roles;
+mod shutdown;
 mod split_brain;
 #[cfg(test)]
 mod tests;
@@ -52,11 +53,11 @@ pub(crate) use io::{
 use self::backup::{Backup, MinimumStream, Starting};
 use self::connectivity::Connectivity;
 use self::failure_detector::FailureDetector;
-use self::isolation::Isolation;
+use self::inference::Isolation;
 use self::primary::{Primary, ReplicationMode};
 use self::relay_table::{RelayEnd, RelayTable};
 use self::replication_queue::ReplicationQueue;
-use self::roles::Retired;
+use self::shutdown::Retired;
 use self::split_brain::SoloRecord;
 use super::protocol::{Dropped, PeerState, Served};
 use crate::engine::leader::{PendingRequest, limit_usage};

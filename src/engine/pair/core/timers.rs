@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use super::failure_detector::Lateness;
-use super::isolation::Isolation;
+use super::inference::Isolation;
 use super::primary::ReplicationMode;
 use super::replication_queue::ReplicationQueue;
 use super::{Core, Effect, Event, FailureCause, Now, Role, Suspicion};
