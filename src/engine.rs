@@ -45,7 +45,9 @@ use self::overload::OverloadControl;
 pub(crate) use self::pair::IsolationAddresses;
 use self::pair::PairHandle;
 #[cfg(feature = "quorum")]
-pub(crate) use self::quorum::{DataDirState, MemberConfig, QuorumHandle, Storage};
+pub use self::quorum::DataDirState;
+#[cfg(feature = "quorum")]
+pub(crate) use self::quorum::{MemberConfig, QuorumHandle, Storage};
 #[cfg(all(feature = "quorum", feature = "testkit"))]
 pub use self::quorum::{durability, simulated};
 pub(crate) use self::requests::Requests;

@@ -60,28 +60,34 @@ impl MemberOptions {
     }
 
     /// Checks what can be known without binding the address, and changes nothing. It does not ask
-    /// whether a server uses the data directory now. Returns whether that directory is new.
+    /// whether a server uses the data directory now. Returns what that directory holds.
     ///
     /// # Errors
     ///
     /// [`BindError`] if the data directory or the list to bootstrap cannot be used, or if others
     /// could not reach the address.
-    pub fn check(&self) -> Result<bool, BindError> {
+    pub fn check(&self) -> Result<DataDirState, BindError> {
         reachable(self.advertise.as_ref().unwrap_or(&self.listen))?;
         let state = Storage::check(&self.data_dir).map_err(data_error)?;
-        self.may_bootstrap(state == DataDirState::InCluster)?;
-        Ok(state == DataDirState::New)
+        if state != DataDirState::InCluster {
+            self.check_bootstrap_list()?;
+        }
+        Ok(state)
     }
 
-    /// Whether the member may initialize a cluster. Once it `belongs` to one, its list follows the
+    /// Checks the list of a member that belongs to no cluster yet. Later the list follows the
     /// membership, and can have a length with which no cluster may begin.
-    const fn may_bootstrap(&self, belongs: bool) -> Result<bool, BindError> {
-        let count = self.servers.len();
-        let is_valid = matches!(count, 1 | 3 | 5);
-        if self.bootstrap && !is_valid && !belongs {
+    const fn check_bootstrap_list(&self) -> Result<(), BindError> {
+        if self.bootstrap && !self.lists_a_new_cluster() {
+            let count = self.servers.len();
             return Err(BindError::Bootstrap { count });
         }
-        Ok(self.bootstrap && is_valid)
+        Ok(())
+    }
+
+    /// Whether a cluster may begin with the listed servers.
+    const fn lists_a_new_cluster(&self) -> bool {
+        matches!(self.servers.len(), 1 | 3 | 5)
     }
 }
 
@@ -115,7 +121,7 @@ impl Server {
     pub async fn bind_member(options: MemberOptions) -> Result<Self, BindError> {
         // A list that suits only an existing cluster is checked before any file is created. The
         // files of a refused start as root would keep the service's own user out.
-        if options.may_bootstrap(false).is_err() {
+        if options.check_bootstrap_list().is_err() {
             let options = options.clone();
             let checked = spawn_blocking(move || options.check()).await;
             checked.map_err(data_error)??;
@@ -153,7 +159,10 @@ impl Server {
         let address = options.advertise.clone().unwrap_or(local);
         reachable(&address)?;
         let storage = opening.await?;
-        let bootstrap = options.may_bootstrap(storage.belongs_to_cluster())?;
+        if !storage.belongs_to_cluster() {
+            options.check_bootstrap_list()?;
+        }
+        let bootstrap = options.bootstrap && options.lists_a_new_cluster();
         Ok(Self {
             me: None,
             infers_isolation: false,

@@ -22,6 +22,7 @@ use crate::escape::escaped;
 use crate::exit::{Exit, block_on, complain};
 use crate::output::answer;
 use crate::units;
+use lockservice::engine::DataDirState;
 use lockservice::server::{BindError, MemberOptions};
 use lockservice::transport::Addr;
 
@@ -107,8 +108,7 @@ async fn check(cli: &Cli, server: &ServerOptions, trust: &TrustFiles) -> Result<
             config.listen_addr()
         }
         ServerOptions::Member(options) => {
-            let is_new = options.check()?;
-            if is_new {
+            if options.check()? == DataDirState::New {
                 check_stays_empty(cli, options)?;
             }
             &options.listen

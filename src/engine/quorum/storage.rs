@@ -56,9 +56,9 @@ pub(super) struct MemberDir {
     snapshots: SnapshotStore,
 }
 
-/// What [`Storage::check`] finds in a data directory.
+/// What a data directory holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum DataDirState {
+pub enum DataDirState {
     /// No server has used it.
     New,
     /// Its server has neither initialized nor joined a cluster.
