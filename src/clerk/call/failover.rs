@@ -298,8 +298,7 @@ impl<'a> Failover<'a> {
             let cause = self
                 .position(&first)
                 .and_then(|it| self.tracks[it].last_error());
-            let cause = cause.as_ref().map(tracing::field::display);
-            tracing::info!(from = %first.addr, to = %server.addr, cause, "failed over");
+            log_failover(&first, server, cause.as_ref());
         }
         // If an earlier attempt at this server failed for a reason other than overload, the leader
         // may have changed.
@@ -445,4 +444,10 @@ impl Track {
             Attempt::Sent { .. } => Some(AttemptError::NoAnswer),
         }
     }
+}
+
+/// Logs that calls go to another server from now on. `cause` is what went wrong at the former one.
+pub(super) fn log_failover(from: &Connection, to: &Connection, cause: Option<&AttemptError>) {
+    let cause = cause.map(tracing::field::display);
+    tracing::info!(from = %from.addr, to = %to.addr, cause, "failed over");
 }

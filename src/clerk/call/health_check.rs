@@ -16,6 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::backoff::Backoff;
 use super::connection::Connection;
+use super::failover::log_failover;
 use super::retry_policy::RedialDelays;
 use super::server_list::{HealthChecks, ServerList};
 use super::single_flight::locked;
@@ -139,8 +140,8 @@ impl ServerList {
         if status.role.leads() {
             let former = self.preferred();
             if self.prefer(server, &live) && !Arc::ptr_eq(&former, server) {
-                let cause = tracing::field::display(AttemptError::NoAnswer);
-                tracing::info!(from = %former.addr, to = %server.addr, cause, "failed over");
+                // Only a call without an answer starts the checks.
+                log_failover(&former, server, Some(&AttemptError::NoAnswer));
             }
         }
         if Arc::ptr_eq(server, &self.preferred()) {
