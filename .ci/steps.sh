@@ -153,7 +153,7 @@ check_scripts() {
     from_pypi ruff
     from_pypi mypy
     shellcheck "${shell[@]}" {.ci,scripts}/*.sh
-    for script in "${python[@]}" scripts/*.py; do
+    for script in "${python[@]}" scripts/{,packages/}*.py; do
         ruff check --no-cache --line-length 100 --select E,F,W,B,I "$script"
         MYPYPATH=scripts mypy --strict --cache-dir target/mypy "$script"
     done
