@@ -174,6 +174,8 @@ pub mod machine;
 #[doc(hidden)]
 pub mod metrics;
 #[doc(hidden)]
+pub mod poison;
+#[doc(hidden)]
 pub mod rpc;
 #[doc(hidden)]
 pub mod service;

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use tokio::time::Instant;
+
+use crate::poison::locked;
 
 /// How often a lasting warning is logged. A minute: the log shows that it lasted, but does not fill
 /// up.
@@ -72,7 +74,7 @@ impl Warnings {
     /// `what` must contain no time and no counter, or each repetition is a new kind.
     pub(crate) fn pass(&self, what: &str) -> Option<Skipped> {
         let now = Instant::now();
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = locked(&self.0);
         if known.len() >= MAX_KINDS && !known.contains_key(what) {
             known.retain(|_, throttle| !throttle.is_over(now));
         }

@@ -3,9 +3,11 @@
 //! Tokio's `watch` channel wakes several tasks in a random order, which no seed reaches. So a value
 //! on which many tasks of a clerk or a server wait is kept here, and a test repeats from its seed.
 
-use std::sync::{PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{RwLock, RwLockReadGuard};
 
 use tokio::sync::Notify;
+
+use crate::poison::unpoisoned;
 
 /// A value that tasks can wait for.
 #[derive(Debug)]
@@ -24,12 +26,12 @@ impl<T> Watched<T> {
 
     /// Locks the value for reading.
     pub(crate) fn borrow(&self) -> RwLockReadGuard<'_, T> {
-        self.value.read().unwrap_or_else(PoisonError::into_inner)
+        unpoisoned(self.value.read())
     }
 
     /// Changes the value, and wakes the waiting tasks if `change` returns true.
     pub(crate) fn modify(&self, change: impl FnOnce(&mut T) -> bool) {
-        let mut value = self.value.write().unwrap_or_else(PoisonError::into_inner);
+        let mut value = unpoisoned(self.value.write());
         let wakes = change(&mut value);
         drop(value);
         if wakes {

@@ -5,6 +5,7 @@ use std::os::fd::RawFd;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 
+use lockservice::poison::locked;
 use pyo3::IntoPyObjectExt as _;
 use pyo3::prelude::*;
 use tokio::sync::oneshot;
@@ -12,7 +13,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 
 use crate::failure::Failure;
-use crate::mailbox::{Mailbox, locked};
+use crate::mailbox::Mailbox;
 use crate::process::{CLEANUP_TIMEOUT, Local, Process};
 use crate::stop::{StopFlag, stopped};
 

@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use std::sync::Mutex;
 
 use lockservice::inspect::EndedGrant;
+use lockservice::poison::locked;
 use lockservice::types::Lease;
 use lockservice::{ClerkBuilder, ConnectError, InspectError, LockMode, QueueEntryInfo, Ticket};
 use pyo3::prelude::*;
@@ -12,7 +13,6 @@ use pyo3::prelude::*;
 use crate::call::Call;
 use crate::failure::Failure;
 use crate::guard::{Guard, Kind};
-use crate::mailbox::locked;
 use crate::process::{Local, Process};
 use crate::request::{self, Occasion, Schedule, Terms};
 use crate::stop::StopFlag;

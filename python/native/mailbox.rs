@@ -4,7 +4,9 @@ use std::io::{self, Read as _, Write as _};
 use std::mem;
 use std::os::fd::{AsRawFd as _, RawFd};
 use std::os::unix::net::UnixStream;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
+
+use lockservice::poison::locked;
 
 /// A queue with a file descriptor that is readable while there are items, and at times without any.
 pub(crate) struct Mailbox<T> {
@@ -52,10 +54,4 @@ impl<T> Mailbox<T> {
     pub(crate) fn fileno(&self) -> RawFd {
         self.reader.as_raw_fd()
     }
-}
-
-/// Ignores poisoning, because every value behind a mutex of this crate is consistent after each
-/// step.
-pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -17,13 +17,14 @@ use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 use std::{io, iter, mem, thread};
 
+use lockservice::poison::locked;
 use pyo3::prelude::*;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::failure::Failure;
-use crate::mailbox::{Mailbox, locked};
+use crate::mailbox::Mailbox;
 
 /// How long a fork waits for the runtime, and the runtime for a fork. Either takes milliseconds,
 /// unless another hook of the fork waits for a call.

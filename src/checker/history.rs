@@ -14,11 +14,12 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 pub use self::client::RecordedClerk;
 pub use self::text::HistoryError;
+use crate::poison::locked;
 use crate::service::Verb;
 use crate::types::LockName;
 
@@ -245,7 +246,7 @@ impl Recorder {
     }
 
     fn tape(&self) -> MutexGuard<'_, Tape> {
-        self.tape.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.tape)
     }
 }
 

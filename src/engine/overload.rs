@@ -5,11 +5,12 @@
 //! does not show in it, and refusing sessions would not help against those.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::poison::locked;
 use crate::service::Request;
 use crate::throttle::Warnings;
 
@@ -88,7 +89,7 @@ impl OverloadControl {
     }
 
     fn recovery(&self) -> MutexGuard<'_, Option<Recovery>> {
-        self.recovery.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.recovery)
     }
 }
 

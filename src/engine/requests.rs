@@ -1,7 +1,7 @@
 //! The driver's inbox for clients' requests, and the path of the answers back to their handlers.
 
 use std::mem::take;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use futures::FutureExt as _;
 use tokio::sync::{mpsc, oneshot};
@@ -11,6 +11,7 @@ use super::admission::{Admission, Batch, Permits};
 use super::{Arrival, QuotaTable, RequestTrace, Usage, Via};
 use crate::config::Limits;
 use crate::machine::Machine;
+use crate::poison::{locked, unpoisoned};
 use crate::rpc::send_at_once;
 use crate::service::{Answer, Answers, Refusal, Request, ServerStatus};
 use crate::types::IdentityHash;
@@ -28,8 +29,7 @@ pub(super) struct ReplyTo {
 
 impl ReplyTo {
     pub(super) fn send(self, answer: Result<Answer, Refusal>) {
-        let answers = self.replies.answers.lock();
-        answers.unwrap_or_else(PoisonError::into_inner)[self.index] = answer;
+        locked(&self.replies.answers)[self.index] = answer;
     }
 
     pub(super) fn trace(&self) -> &RequestTrace {
@@ -50,10 +50,7 @@ struct Replies {
 
 impl Drop for Replies {
     fn drop(&mut self) {
-        let answers = self
-            .answers
-            .get_mut()
-            .unwrap_or_else(PoisonError::into_inner);
+        let answers = unpoisoned(self.answers.get_mut());
         // Sending fails if the client has stopped waiting, which does no harm.
         let _ = self.to.take().map(|to| to.send(take(answers)));
     }

@@ -1,10 +1,12 @@
 //! Pauses and kills the tasks of a server that shares its runtime with a test.
 
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
 use tokio::task::AbortHandle;
+
+use crate::poison::locked;
 
 tokio::task_local! {
     static CURRENT: TaskGroup;
@@ -72,6 +74,6 @@ impl TaskGroup {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.0)
     }
 }

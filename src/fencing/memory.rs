@@ -1,8 +1,9 @@
 //! A gate for a value in memory.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use super::{Fence, Stale};
+use crate::poison::locked;
 use crate::types::Token;
 
 /// A value that only accepts writes whose token is not below the highest seen.
@@ -55,6 +56,6 @@ impl<T> MemoryGate<T> {
     }
 
     fn guarded(&self) -> MutexGuard<'_, Guarded<T>> {
-        self.guarded.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.guarded)
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::iter::repeat;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use tokio::sync::watch;
 
@@ -11,6 +11,7 @@ use super::policy::{Credential, Identity, Policy};
 use super::tenant::Tenant;
 use crate::config::Quotas;
 use crate::engine::{Engine, Usage};
+use crate::poison::locked;
 use crate::service::{AccessStatus, Denial, Refusal, Request, Resource};
 use crate::types::{Digest, IdentityHash};
 
@@ -80,7 +81,7 @@ impl Access {
         // The engine returns an empty list while this server has no state.
         let used = engine.usage(hashes.collect()).await;
         let used = used.into_iter().chain(repeat(Usage::default()));
-        let tenants = self.tenants.lock().unwrap_or_else(PoisonError::into_inner);
+        let tenants = locked(&self.tenants);
         let usage = |((name, quotas), usage): ((&str, Quotas), Usage)| {
             let name = name.to_owned();
             let tenant = tenants.get(&Some(name.clone()));
@@ -99,7 +100,7 @@ impl Access {
     pub(super) fn caller(&self, credentials: Vec<Credential>) -> Caller {
         let identity = self.policy.borrow().identify(&credentials);
         let name = identity.as_ref().map(|it| it.name.clone());
-        let mut tenants = self.tenants.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tenants = locked(&self.tenants);
         Caller {
             tenant: tenants.entry(name).or_default().clone(),
             identity,

@@ -4,7 +4,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
+
+use crate::poison::locked;
 
 /// How many hosts a message names: enough to tell one leaking client from a large fleet.
 const NAMED_HOSTS: usize = 3;
@@ -45,7 +47,7 @@ impl ClientHosts {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Host, usize>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.0)
     }
 }
 

@@ -14,7 +14,7 @@ mod single_lock;
 use std::fmt;
 use std::io;
 use std::mem;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use tarpc::trace;
@@ -32,6 +32,7 @@ use super::http_budgets::HttpBudgets;
 use super::observer::{Observer, SomeLocks, list};
 use super::rpc::ClientHandler;
 use crate::engine::{Arrival, Permit, RequestTrace};
+use crate::poison::locked;
 use crate::rpc::Rejection;
 use crate::service::{
     Answer, History, LockInfo, Mirror, Priority, QueueEntryInfo, Refusal, Request,
@@ -164,7 +165,7 @@ impl GatewayConnection {
             return Err(Rejection::Plaintext);
         }
         let last = caller.clone().map(|caller| (caller, None));
-        *self.last.lock().unwrap_or_else(PoisonError::into_inner) = last;
+        *locked(&self.last) = last;
         let address = ClientAddress::new(who);
         let handler = ClientHandler::new(shared.clone(), address, caller.clone(), self.arrival());
         Ok(GatewayClient {
@@ -211,8 +212,7 @@ impl GatewayConnection {
 
     /// Returns the time of the previous exchange.
     fn note_exchange(&self, now: Instant) -> Instant {
-        let last = self.last_exchange.lock();
-        mem::replace(&mut *last.unwrap_or_else(PoisonError::into_inner), now)
+        mem::replace(&mut *locked(&self.last_exchange), now)
     }
 
     /// Counts the connection for the client of its last request, which has ended. Returns false if
@@ -220,7 +220,7 @@ impl GatewayConnection {
     #[must_use]
     pub fn keep_idle(&self) -> bool {
         self.note_exchange(Instant::now());
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = locked(&self.last);
         last.as_mut().is_none_or(|(caller, permit)| {
             *permit = permit
                 .take()
@@ -231,19 +231,19 @@ impl GatewayConnection {
 
     /// Stops counting the connection until its next request, also against its client's quota.
     pub fn note_dormant(&self) {
-        *self.last.lock().unwrap_or_else(PoisonError::into_inner) = None;
-        *self.counted.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *locked(&self.last) = None;
+        *locked(&self.counted) = None;
     }
 
     /// Whether the connection has had no request since `note_dormant`.
     #[must_use]
     pub fn is_dormant(&self) -> bool {
-        let counted = self.counted.lock().unwrap_or_else(PoisonError::into_inner);
+        let counted = locked(&self.counted);
         counted.is_none()
     }
 
     fn count_again(&self) {
-        let mut counted = self.counted.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counted = locked(&self.counted);
         if counted.is_none() {
             *counted = self.budgets.connections.take(usize::MAX);
         }

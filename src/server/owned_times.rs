@@ -3,10 +3,11 @@
 //! When the client changes to another server, its locks are not timed any more.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Instant;
 
 use crate::metrics::Metrics;
+use crate::poison::locked;
 use crate::service::{Acquired, Answer, Refusal, Request};
 use crate::types::{Seq, SessionId};
 
@@ -99,7 +100,7 @@ impl OwnedTimes {
         answer: &Result<Answer, Refusal>,
         metrics: &Metrics,
     ) {
-        let mut current = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = locked(&self.0);
         if current.session != Some(request.session) {
             if !matches!(request.kind, Kind::Acquire(_)) {
                 return;

@@ -2,7 +2,7 @@
 
 #![warn(clippy::wildcard_enum_match_arm)]
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use futures::FutureExt as _;
 use tarpc::trace;
@@ -15,6 +15,7 @@ use super::request_timer::RequestTimer;
 use super::return_path::{RequestHash, ReturnPath};
 use super::{Shared, audit};
 use crate::engine::{Arrival, RequestTrace};
+use crate::poison::locked;
 use crate::service::{
     Answer, Answers, Class, MAX_BATCH_REQUESTS, Refusal, Request, RequestHandler, Resource,
     ServerStatus, sole_answer,
@@ -58,8 +59,7 @@ impl ClientHandler {
     }
 
     fn return_path(&self) -> Option<MutexGuard<'_, ReturnPath>> {
-        let path = self.return_path.as_ref()?.lock();
-        Some(path.unwrap_or_else(PoisonError::into_inner))
+        self.return_path.as_deref().map(locked)
     }
 
     /// Notes that the client is told to repeat a request.

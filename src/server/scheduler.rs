@@ -6,7 +6,7 @@
 
 use std::convert::Infallible;
 use std::pin::Pin;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -14,6 +14,8 @@ use futures::{pending, poll};
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::yield_now;
 use tokio::time::Instant;
+
+use crate::poison::locked;
 
 /// How often clients' connections are polled in a slice. 128: some milliseconds of work.
 const SLICE: usize = 128;
@@ -56,7 +58,7 @@ impl Scheduler {
     }
 
     fn wait(&self) -> MutexGuard<'_, Duration> {
-        self.wait.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.wait)
     }
 
     /// Runs `work`, and takes a turn for each poll.

@@ -1,13 +1,14 @@
 //! What all clients of one identity do at this server, and how much of it their quotas allow.
 
 use std::num::NonZeroU32;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::config::Quotas;
 use crate::engine::{Budget, Permit};
+use crate::poison::locked;
 use crate::rpc::Rejection;
 use crate::service::{Priority, Quota, Request};
 use crate::throttle::Warnings;
@@ -61,7 +62,7 @@ impl Tenant {
         let Some(quota) = quotas.calls_per_second.filter(counts) else {
             return Ok(());
         };
-        let mut calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut calls = locked(&self.calls);
         if calls.admits(Instant::now(), quota) {
             Ok(())
         } else {

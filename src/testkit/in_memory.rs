@@ -2,13 +2,14 @@
 
 use std::fmt;
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::Poll;
 
 use futures::future::{BoxFuture, FutureExt as _};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::poison::locked;
 use crate::server::TaskGroup;
 
 /// A server that runs or has ended. Dropping it kills it.
@@ -34,7 +35,7 @@ impl InMemory {
         let server = Arc::new(Mutex::new(Some(serving.boxed())));
         let polled = server.clone();
         let task = tokio::spawn(poll_fn(move |cx| {
-            let mut server = polled.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut server = locked(&polled);
             server
                 .as_mut()
                 .map_or(Poll::Ready(()), |it| it.poll_unpin(cx))
@@ -49,7 +50,7 @@ impl InMemory {
 
     pub(super) fn kill(&self) {
         self.tasks.kill();
-        *self.server.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *locked(&self.server) = None;
         let has_panicked = self.server.is_poisoned();
         assert!(
             !has_panicked || std::thread::panicking(),

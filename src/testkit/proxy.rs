@@ -19,7 +19,7 @@ mod tests;
 
 use std::io;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::mpsc;
@@ -30,6 +30,7 @@ pub(super) use self::memory::KitNetwork;
 use self::memory::MemoryWire;
 use self::wire::{Command, Wire, wires};
 use super::Reserved;
+use crate::poison::locked;
 use crate::transport::Addr;
 
 /// The direction of bytes through a [`Proxy`].
@@ -235,7 +236,7 @@ impl Proxy {
     /// The traffic so far.
     #[must_use]
     pub fn traffic(&self) -> Traffic {
-        *self.traffic.lock().unwrap_or_else(PoisonError::into_inner)
+        *locked(&self.traffic)
     }
 
     /// Ends every fault: the proxy listens and passes everything. Resets connections that have lost
@@ -345,7 +346,7 @@ impl Proxy {
     /// If the task is gone or cannot listen, because no test can rely on the proxy then.
     fn send(&self, control: Control) {
         let commands = match &self.carrier {
-            Carrier::Sockets(commands) => commands.lock().unwrap_or_else(PoisonError::into_inner),
+            Carrier::Sockets(commands) => locked(commands),
             Carrier::Memory(wire) => return wire.execute(control),
         };
         let (done, executed) = std::sync::mpsc::sync_channel(1);

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, ready};
 
 use futures::FutureExt;
@@ -11,6 +11,7 @@ use tokio::io::{DuplexStream, duplex};
 use tokio::sync::mpsc;
 
 use super::{Accept, Addr, Listener, Network, Stream};
+use crate::poison::locked;
 
 /// How many bytes a connection buffers in each direction before its writer waits.
 const BUFFER_BYTES: usize = 64 * 1024;
@@ -70,12 +71,8 @@ impl MemoryNetwork {
         }))
     }
 
-    /// Locks the table of listeners. Each entry is inserted or removed in one step, so the data
-    /// behind a poisoned mutex is still consistent.
     fn names(&self) -> MutexGuard<'_, HashMap<String, mpsc::Sender<DuplexStream>>> {
-        self.listeners
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        locked(&self.listeners)
     }
 }
 

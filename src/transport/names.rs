@@ -7,7 +7,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use tokio::io::AsyncRead as _;
 use tokio::net::TcpStream;
@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use super::read_hook::with_read_hook;
 use super::{Resolve, Stream};
 use crate::config::{MAX_ADDRESSES, MAX_NAMES};
+use crate::poison::locked;
 
 /// The host names that a network has dialed.
 #[derive(Debug)]
@@ -53,9 +54,7 @@ impl Names {
 
     /// Returns the entry of a host name. It is new if the name was never dialed, or long ago.
     pub(super) fn name(&self, host: &str, port: u16) -> Arc<Name> {
-        // Each entry is inserted or removed in one step, so the data behind a poisoned mutex is
-        // still consistent.
-        let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut names = locked(&self.names);
         let mut known = names.iter();
         if let Some(name) = known.find(|name| name.host == host && name.port == port) {
             return name.clone();

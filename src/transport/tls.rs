@@ -24,7 +24,7 @@ mod x509;
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -48,6 +48,7 @@ pub use self::recheck::ClientCertificate;
 use self::recheck::until_revoked;
 use super::read_hook::with_read_hook;
 use super::{Addr, BoxFuture, Listener, Network, Stream};
+use crate::poison::locked;
 
 /// How a client or a server proves who it is, and whom it trusts. Cheap to clone: clones share it.
 #[derive(Debug, Clone)]
@@ -213,10 +214,7 @@ impl Tls {
     async fn refresh(&self) {
         let now = Instant::now();
         {
-            let mut looked_at = self
-                .looked_at
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let mut looked_at = locked(&self.looked_at);
             if now.duration_since(*looked_at) < LOOK_INTERVAL {
                 return;
             }

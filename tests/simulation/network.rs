@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::{pending, poll_fn};
 use std::io;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Poll;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use lockservice::poison::locked;
 use lockservice::transport::{Addr, Listener, Network, Stream};
 use lockservice::types::ServerId;
 
@@ -204,9 +205,8 @@ impl Faults {
         inner.vanished.contains(to) || inner.cut.iter().any(|(a, b)| a == from && *b == to)
     }
 
-    /// A panic elsewhere leaves the sets consistent, so poisoning does not matter.
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.0)
     }
 }
 

@@ -7,11 +7,12 @@
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, ready};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use lockservice::poison::locked;
 use lockservice::transport::{Accept, Addr, Listener, Network, Stream};
 use lockservice::types::ServerId;
 use rustix::process::geteuid;
@@ -112,7 +113,7 @@ impl Switch {
     }
 
     fn lock(&self) -> MutexGuard<'_, CancellationToken> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.0)
     }
 }
 

@@ -2,10 +2,11 @@
 //! terminal.
 
 use std::io::{self, IsTerminal as _};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle, TermLike};
+use lockservice::poison::locked;
 use rustix::termios::tcgetwinsize;
 
 use crate::output::stderr;
@@ -93,7 +94,7 @@ struct Terminal(Mutex<String>);
 
 impl Terminal {
     fn add(&self, text: &str) {
-        let mut drawn = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut drawn = locked(&self.0);
         drawn.push_str(text);
     }
 
@@ -146,7 +147,7 @@ impl TermLike for Terminal {
     }
 
     fn flush(&self) -> io::Result<()> {
-        let mut drawn = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut drawn = locked(&self.0);
         stderr::say(std::mem::take(&mut *drawn).into_bytes());
         Ok(())
     }

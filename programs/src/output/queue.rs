@@ -7,8 +7,10 @@
 //! finds room.
 
 use std::collections::VecDeque;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, Mutex, MutexGuard};
 use std::time::Duration;
+
+use lockservice::poison::{locked, unpoisoned};
 
 /// The most bytes in a queue, unless it is given more: some 8,000 log lines.
 pub(super) const MAX_BYTES: usize = 1024 * 1024;
@@ -98,9 +100,8 @@ impl Queue {
     pub(super) fn wait_for_line(&self, limit: Duration) -> bool {
         let waited = self
             .changed
-            .wait_timeout_while(self.lock(), limit, |state| state.lines.is_empty())
-            .unwrap_or_else(PoisonError::into_inner);
-        !waited.1.timed_out()
+            .wait_timeout_while(self.lock(), limit, |state| state.lines.is_empty());
+        !unpoisoned(waited).1.timed_out()
     }
 
     /// Waits for the next line. To be followed by [`Self::written`] or [`Self::failed`].
@@ -108,7 +109,7 @@ impl Queue {
         let waited = self
             .changed
             .wait_while(self.lock(), |state| state.lines.is_empty());
-        let mut state = waited.unwrap_or_else(PoisonError::into_inner);
+        let mut state = unpoisoned(waited);
         let line = state.lines.pop_front().expect("it has waited for one");
         state.bytes -= line.memory();
         state.writer = Writer::Writing;
@@ -169,11 +170,8 @@ impl Queue {
     /// the queue is empty.
     pub(super) fn wait_until_empty(&self, limit: Duration) -> bool {
         let is_busy = |state: &mut State| state.writer != Writer::Idle || !state.lines.is_empty();
-        let waited = self
-            .changed
-            .wait_timeout_while(self.lock(), limit, is_busy)
-            .unwrap_or_else(PoisonError::into_inner);
-        !waited.1.timed_out()
+        let waited = self.changed.wait_timeout_while(self.lock(), limit, is_busy);
+        !unpoisoned(waited).1.timed_out()
     }
 
     fn ended(&self) -> MutexGuard<'_, State> {
@@ -187,7 +185,7 @@ impl Queue {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.state)
     }
 }
 

@@ -12,9 +12,9 @@ use tokio::time::{Instant, timeout_at};
 use super::connection::{Connection, Live};
 use super::retry_policy::RedialDelays;
 use super::server_list::ServerList;
-use super::single_flight::locked;
 use crate::clerk::error::{AttemptError, MixedClusters};
 use crate::config::DIAL_TIMEOUT;
+use crate::poison::locked;
 use crate::types::ClusterId;
 
 impl ServerList {

@@ -16,12 +16,12 @@ use tokio::time::{Instant, timeout, timeout_at};
 pub(in crate::clerk) use self::live::Live;
 use super::backoff::Backoff;
 use super::retry_policy::RedialDelays;
-use super::single_flight::locked;
 use crate::clerk::error::AttemptError;
 use crate::config::{
     ATTEMPT_TIMEOUT, DIAL_TIMEOUT, OVERLOAD_REDIAL_DELAY, REDIAL_DELAY_MAX, REDIAL_DELAY_MIN,
     RETRY_DELAY_MAX, RETRY_DELAY_MIN, TCP_USER_TIMEOUT,
 };
+use crate::poison::locked;
 use crate::rpc::{self, Purpose};
 use crate::service::ServerStatus;
 use crate::transport::{Addr, Network};

@@ -25,8 +25,8 @@ use tokio::task::coop::unconstrained;
 use tokio::time::sleep;
 use tracing::{Instrument as _, Span};
 
-use super::single_flight::locked;
 use crate::config::DRIVE_AFTER;
+use crate::poison::locked;
 
 /// Work that both its owner and a task poll. Dropping it drops the work, or its output.
 #[must_use = "the work ends when this is dropped"]

@@ -19,9 +19,9 @@ use super::connection::Connection;
 use super::failover::log_failover;
 use super::retry_policy::RedialDelays;
 use super::server_list::{HealthChecks, ServerList};
-use super::single_flight::locked;
 use crate::clerk::error::AttemptError;
 use crate::config::{ATTEMPT_TIMEOUT, REDIAL_DELAY_MAX, REDIAL_DELAY_MIN};
+use crate::poison::locked;
 use crate::service::RoleName;
 
 /// The time between two checks, so that impatient calls cause no more probes than one that waits.

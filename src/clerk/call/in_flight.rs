@@ -12,9 +12,9 @@ use tokio::time::{Instant, timeout_at};
 use super::driven::expect_runtime;
 use super::send_queue::{EntryId, SendQueue};
 use super::server_list::{Queue, ServerList};
-use super::single_flight::locked;
 use super::{AskError, TimeLimit};
 use crate::config::{CALLS_IN_FLIGHT, RELEASES_IN_FLIGHT};
+use crate::poison::locked;
 use crate::service::AcquireOptions;
 use crate::types::LockName;
 

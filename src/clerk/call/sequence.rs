@@ -10,7 +10,7 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
@@ -18,6 +18,7 @@ use tokio::time::timeout_at;
 
 use super::{AskError, Overload, TimeLimit};
 use crate::config::CALL_WINDOW;
+use crate::poison::locked;
 use crate::service::{CallId, Opened, Resource};
 use crate::types::{ClientId, Seq, SessionId};
 
@@ -94,9 +95,8 @@ impl OpenSession {
         self.window.add_permits(advanced);
     }
 
-    /// The numbers are consistent after every step, so a poisoned lock is sound.
     fn calls(&self) -> MutexGuard<'_, CallNumbers> {
-        self.calls.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.calls)
     }
 }
 

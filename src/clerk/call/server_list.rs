@@ -25,10 +25,10 @@ use super::backoff::{jittered, random_number};
 use super::connection::{Connection, Dialer, Live};
 use super::retry_policy::RedialDelays;
 use super::send_queue::SendQueue;
-use super::single_flight::locked;
 use crate::config::{
     ATTEMPT_TIMEOUT, CALLS_IN_FLIGHT, MAX_SERVERS, SPARE_PROBE_INTERVAL, SPARE_REDIALS,
 };
+use crate::poison::locked;
 use crate::service::ServerStatus;
 use crate::transport::{Addr, Servers};
 use crate::types::{ClusterId, LockName};

@@ -3,10 +3,12 @@
 //! The value is made when the first caller needs it, and again once it is no longer usable. Callers
 //! that need it meanwhile wait for the same work. When all of them are dropped, so is the work.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, WeakShared};
+
+use crate::poison::locked;
 
 #[derive(Debug)]
 pub(in crate::clerk) struct SingleFlight<T, E> {
@@ -108,9 +110,4 @@ impl<T, E: Clone> SingleFlight<T, E> {
             *state = outcome.clone().map_or(State::Empty, State::Ready);
         }
     }
-}
-
-/// Locks state that is consistent after every step, so that a poisoned lock is sound.
-pub(in crate::clerk) fn locked<T>(state: &Mutex<T>) -> MutexGuard<'_, T> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
 }

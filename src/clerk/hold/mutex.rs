@@ -27,10 +27,10 @@ use super::acquire::AcquireTerms;
 use super::caller::Caller;
 use super::with_lock::unless;
 use crate::clerk::call::driven::{Driven, expect_runtime};
-use crate::clerk::call::single_flight::locked;
 use crate::clerk::error::{AcquireError, LossReason, ReleaseError, WithLockError};
 use crate::clerk::session::standby_runtime;
 use crate::clerk::{Clerk, GuardState, LockGuard, checked};
+use crate::poison::locked;
 use crate::types::{LockName, NameError, Token};
 
 /// How long a process keeps a lock for which others wait. 10 ms: some ten times as long as a

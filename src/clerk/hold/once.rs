@@ -34,10 +34,10 @@ use super::guard::TryAcquired;
 use super::with_lock::blocking;
 use crate::clerk::call::TimeLimit;
 use crate::clerk::call::driven::Driven;
-use crate::clerk::call::single_flight::locked;
 use crate::clerk::error::{AcquireError, LossReason, OnceError};
 use crate::clerk::session::Sent;
 use crate::clerk::{Clerk, IntoLockName, checked};
+use crate::poison::locked;
 use crate::service::Request;
 use crate::types::{Lifetime, LockName, LockValue, NameError, Record};
 

@@ -5,8 +5,8 @@ use std::sync::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use super::HoldLimit;
-use crate::clerk::call::single_flight::locked;
 use crate::clerk::error::LossReason;
+use crate::poison::locked;
 use crate::types::{LockName, Seq, Token, View};
 
 /// A lock that a session waits for or holds.

@@ -19,8 +19,8 @@ use self::releases::ReleaseQueue;
 use super::HoldLimit;
 use super::acquisition::Acquisition;
 use super::releases::PendingReleases;
-use crate::clerk::call::single_flight::locked;
 use crate::clerk::error::LossReason;
+use crate::poison::locked;
 use crate::service::{Change, InView, Notifications, Revision};
 use crate::types::{LockName, Seq, Token, View};
 

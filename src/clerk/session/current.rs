@@ -18,10 +18,11 @@ use super::lease::{LeaseState, Sent};
 use super::waiters::Waiters;
 use super::{Kind, LeasedSession, Turn, standby};
 use crate::clerk::call::backoff::jittered;
-use crate::clerk::call::single_flight::{SingleFlight, locked};
+use crate::clerk::call::single_flight::SingleFlight;
 use crate::clerk::call::{AskError, Call, OpenSession, Overload, TimeLimit, admission_pause};
 use crate::clerk::error::{AcquireError, LossReason};
 use crate::clerk::shared::Shared;
+use crate::poison::locked;
 use crate::service::{Opened, Refusal, Request, Resource, SessionTerms, Verb};
 use crate::types::{ClientId, Lease, LockName, SessionId};
 

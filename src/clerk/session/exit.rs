@@ -21,7 +21,7 @@ use tokio::time::{Sleep, sleep};
 
 use super::releases::{IS_STANDBY, PendingReleases};
 use crate::clerk::call::driven::expect_runtime;
-use crate::clerk::call::single_flight::locked;
+use crate::poison::locked;
 use crate::transport::Network;
 
 /// The runtimes that have created a clerk or requested its locks, and the releases that their ends

@@ -7,7 +7,7 @@
 //! that hands its guards to other tasks does that routinely, so that warning comes after a delay.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use foldhash::fast::RandomState;
@@ -17,6 +17,7 @@ use tokio::time::timeout;
 use super::{GuardState, GuardView};
 use crate::clerk::hold::caller::Caller;
 use crate::config::MAX_REMEMBERED_LOCKS;
+use crate::poison::locked;
 use crate::service::LockMode;
 use crate::types::LockName;
 
@@ -182,9 +183,8 @@ impl OwnLocks {
         }
     }
 
-    /// The table is consistent after every step, so a poisoned lock is sound.
     fn table(&self) -> MutexGuard<'_, HashMap<LockName, OwnLock, RandomState>> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.table)
     }
 }
 

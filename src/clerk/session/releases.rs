@@ -6,13 +6,13 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::process;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex};
 use std::time::Instant;
 
 use tokio_util::sync::CancellationToken;
 
-use crate::clerk::call::single_flight::locked;
 use crate::config::{CALL_TIMEOUT, EXIT_TIMEOUT};
+use crate::poison::{locked, unpoisoned};
 use crate::types::LockName;
 
 thread_local! {
@@ -112,7 +112,7 @@ impl PendingReleases {
         }
         let state = locked(&self.state);
         let waited = (self.none_left).wait_timeout_while(state, EXIT_TIMEOUT, |it| it.count > 0);
-        if waited.unwrap_or_else(PoisonError::into_inner).1.timed_out() {
+        if unpoisoned(waited).1.timed_out() {
             GAVE_UP.set(Some(Instant::now()));
         }
     }

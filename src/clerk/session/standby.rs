@@ -25,8 +25,8 @@ use super::task::{release_dropped, renew_and_close};
 use super::{Kind, LeasedSession};
 use crate::clerk::call::driven::Driven;
 use crate::clerk::call::server_list::ServerList;
-use crate::clerk::call::single_flight::locked;
 use crate::config::{LEASE_LEFT_TO_CHECK, LEASE_LEFT_TO_STANDBY, RELEASE_OVERDUE, URGENT_CHECK};
+use crate::poison::locked;
 use crate::transport::Network;
 
 /// What the task of a session and the standby thread share.

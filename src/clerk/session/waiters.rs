@@ -18,8 +18,8 @@ use foldhash::fast::RandomState;
 use tokio::sync::oneshot;
 
 use super::{LeasedSession, PendingAcquisition};
-use crate::clerk::call::single_flight::locked;
 use crate::clerk::error::LossReason;
+use crate::poison::locked;
 use crate::service::{AcquireAttributes, LockMode};
 use crate::types::{LockName, Seq, Token};
 

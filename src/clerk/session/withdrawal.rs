@@ -15,8 +15,8 @@ use tokio::time::{Instant, timeout_at};
 use super::acquisitions::Known;
 use super::commit_latency::MAX_RISE;
 use super::{LeasedSession, PendingAcquisition, Waiter};
-use crate::clerk::call::single_flight::locked;
 use crate::clerk::error::{AttemptError, LossReason};
+use crate::poison::locked;
 use crate::service::{Acquired, Answer, Refusal, Request};
 use crate::types::Token;
 

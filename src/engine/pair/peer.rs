@@ -11,7 +11,7 @@ pub(super) mod tests;
 use std::convert::Infallible;
 use std::io;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -24,6 +24,7 @@ use crate::config::{LOOK_UP_AGAIN, LOOK_UP_EVERY};
 use crate::engine::PairConfig;
 use crate::engine::pair::protocol::ReplicationRequest;
 use crate::metrics::Metrics;
+use crate::poison::locked;
 use crate::rpc::{Batcher, DialError, Purpose, RunId, dial_for_relay};
 use crate::throttle::Warnings;
 use crate::transport::{Addr, Fingerprint, Network, Redial, SmallSegments, Stream};
@@ -61,13 +62,13 @@ pub(super) struct RoundTrip(Mutex<[Option<Duration>; 2]>);
 
 impl RoundTrip {
     pub(super) fn record(&self, sample: Duration) {
-        let mut samples = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut samples = locked(&self.0);
         *samples = [samples[1], Some(sample)];
     }
 
     /// Returns the shorter one, as a pause or a lost packet may have delayed the other.
     pub(super) fn estimate(&self) -> Duration {
-        let samples = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let samples = *locked(&self.0);
         samples.into_iter().flatten().min().unwrap_or_default()
     }
 }

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
@@ -21,6 +21,7 @@ use super::protocol::{Candidacy, ConsensusClient, ConsensusRequest};
 use super::raft_state::Addresses;
 use crate::config::RETRY_DELAY_MIN;
 use crate::engine::task;
+use crate::poison::locked;
 use crate::rpc::{Batcher, DialError, Purpose, dial_for_relay, without_deadline};
 use crate::transport::{Addr, Network, Stream};
 use crate::types::{ClusterId, MemberId};
@@ -64,7 +65,7 @@ impl Links {
 
     /// Returns the shared connection to a member, and opens it if nobody uses it yet.
     pub(super) fn to(&self, member: MemberId, address: &Addr) -> Link {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = locked(&self.open);
         if let Some(handle) = open.get(&member).and_then(Weak::upgrade) {
             return Link(handle);
         }
@@ -89,7 +90,7 @@ impl Links {
     }
 
     fn shared(&self, member: MemberId) -> Option<Arc<Handle>> {
-        let open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let open = locked(&self.open);
         open.get(&member)?.upgrade()
     }
 
@@ -218,7 +219,7 @@ enum State {
 
 impl Peer {
     fn health<T>(&self, access: impl FnOnce(&mut Health) -> T) -> T {
-        access(&mut self.health.lock().unwrap_or_else(PoisonError::into_inner))
+        access(&mut locked(&self.health))
     }
 
     async fn maintain(self: Arc<Self>, refused: Arc<Notify>) {

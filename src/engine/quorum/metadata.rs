@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -20,6 +20,7 @@ use super::disk::{DataDir, DiskError, Format};
 use super::entry::Membership;
 use crate::administration::BootstrapConfig;
 use crate::machine::Chunk;
+use crate::poison::locked;
 use crate::service::{Outdated, PeerVersion, Versions};
 use crate::transport::Addr;
 use crate::types::{ClusterId, MemberId};
@@ -231,7 +232,7 @@ impl MetadataStore {
     }
 
     fn store(&self, change: impl FnOnce(&mut Metadata)) -> Result<(), DiskError> {
-        let mut stored = self.stored.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut stored = locked(&self.stored);
         let mut new = stored.clone();
         change(&mut new);
         if let Some(identity) = &new.identity

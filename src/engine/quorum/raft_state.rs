@@ -1,12 +1,13 @@
 //! What one member knows of its cluster: the term, the leader, the members and their addresses.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use tokio::sync::watch;
 
 use super::entry::Membership;
 use super::protocol::Position;
+use crate::poison::locked;
 use crate::transport::Addr;
 use crate::types::{MemberId, Term};
 
@@ -61,7 +62,7 @@ impl Addresses {
     pub(super) fn of(&self, member: MemberId) -> Option<Addr> {
         let raft_state = self.raft_state.borrow();
         let members = &raft_state.membership.members;
-        let mut moves = self.moves.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut moves = locked(&self.moves);
         // An override ends for good when the membership changes that member's address, because the
         // member may move back.
         moves.retain(|id, it| members.get(id) == Some(&it.from));
@@ -73,7 +74,7 @@ impl Addresses {
     pub(super) fn note(&self, members: BTreeMap<MemberId, Addr>) {
         let raft_state = self.raft_state.borrow();
         let listed = &raft_state.membership.members;
-        let mut moves = self.moves.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut moves = locked(&self.moves);
         moves.extend(members.into_iter().filter_map(|(member, to)| {
             let from = listed.get(&member)?.clone();
             Some((member, Move { from, to }))

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use tarpc::context::Context;
 use tokio::sync::Semaphore;
@@ -18,6 +18,7 @@ use super::protocol::{
 use super::raft::Consensus;
 use crate::config::{LONGEST_WAIT, MAX_FRAME_BYTES};
 use crate::engine::Dialer;
+use crate::poison::locked;
 use crate::rpc::serve::{AdmissionControl, Cost, Idle, answer_requests};
 use crate::rpc::{server_transport, welcome};
 use crate::service::{Answer, Answers, Detailed, Refusal, Request, sole_answer};
@@ -102,11 +103,7 @@ impl MemberRpc {
     /// Writes a part of a snapshot. Returns the file after the last part; none if the part does not
     /// follow the previous one.
     async fn write_part(&self, part: SnapshotPart) -> io::Result<Option<Written>> {
-        let taken = self
-            .incoming
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let taken = locked(&self.incoming).take();
         let is_next = |it: &Incoming| it.meta == part.snapshot && it.next == part.number;
         let taken = taken.filter(|it| is_next(it));
         if taken.is_none() && part.number != 0 {
@@ -186,7 +183,7 @@ impl super::protocol::Consensus for MemberRpc {
         let _permit = unconstrained(self.installing.acquire()).await;
         match self.write_part(part).await {
             Ok(Some(Written::Part(incoming))) => {
-                let mut current = self.incoming.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut current = locked(&self.incoming);
                 *current = Some(*incoming);
                 Ok(Installed::Taken)
             }

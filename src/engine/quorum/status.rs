@@ -3,8 +3,8 @@
 //! The log, the metrics and all views derive from one [`Diagnosis`], so they agree.
 
 use std::collections::BTreeMap;
+use std::sync::Mutex;
 use std::sync::atomic::Ordering;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -13,6 +13,7 @@ use super::disk::SnapshotFile;
 use super::raft::{Consensus, Progress};
 use super::raft_state::{RaftRole, RaftState};
 use super::{QuorumHandle, Shared};
+use crate::poison::locked;
 use crate::service::{MemberStatus, MemberTiming, Obstacle, PeerStatus, RoleName, ServerStatus};
 use crate::transport::Addr;
 use crate::types::{MemberId, Term};
@@ -156,11 +157,7 @@ impl Shared {
         let progress = consensus.progress();
         let role = self.role(consensus, &state, &progress);
         let leads = role == Some(RoleName::Leader);
-        let mut replicas = self
-            .replicas
-            .0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut replicas = locked(&self.replicas.0);
         let mut earlier = std::mem::take(&mut *replicas);
         let mut is_in_sync = |member, connected_at, reached| {
             let now = Instant::now();

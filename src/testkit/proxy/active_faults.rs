@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 
 use super::Faults;
-use super::socket::locked;
+use crate::poison::locked;
 
 /// Clones share the faults.
 #[derive(Debug, Clone, Default)]

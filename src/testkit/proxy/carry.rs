@@ -6,7 +6,7 @@
 
 use std::future::poll_fn;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 
 use tokio::time::sleep;
@@ -15,6 +15,7 @@ use super::active_faults::ActiveFaults;
 use super::latency::DelayLine;
 use super::socket::Socket;
 use super::{Direction, Faults, Flow, Treatment};
+use crate::poison::locked;
 use crate::testkit::Traffic;
 
 /// How a connection ended.
@@ -35,7 +36,7 @@ pub(super) struct Gauge {
 
 impl Gauge {
     pub(super) fn count<T>(&self, change: impl FnOnce(&mut Traffic) -> T) -> T {
-        change(&mut self.traffic.lock().unwrap_or_else(PoisonError::into_inner))
+        change(&mut locked(&self.traffic))
     }
 
     fn treatment(&self, direction: Direction) -> Treatment {

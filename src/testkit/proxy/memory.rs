@@ -16,8 +16,9 @@ use tokio::task::JoinSet;
 
 use super::active_faults::ActiveFaults;
 use super::carry::{End, Gauge, carry};
-use super::socket::{Socket, locked};
+use super::socket::Socket;
 use super::{Control, Faults};
+use crate::poison::locked;
 use crate::transport::{Addr, BoxFuture, Listener, MemoryNetwork, Network, Stream};
 
 /// How many bytes a connection buffers in each direction before its writer waits.

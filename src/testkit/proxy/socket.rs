@@ -3,12 +3,13 @@
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
+use crate::poison::locked;
 use crate::transport::{self, Addr};
 
 /// A listening socket. Once it is dropped, connections are refused.
@@ -122,9 +123,4 @@ impl Drop for Socket {
             let _ = stream.set_zero_linger();
         }
     }
-}
-
-/// Locks state that changes in single steps, so that a poisoned lock is sound.
-pub(super) fn locked<T>(state: &Mutex<T>) -> MutexGuard<'_, T> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -5,7 +5,7 @@
 
 use std::future::pending;
 use std::io;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Poll, ready};
 
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use super::loaded::Loaded;
+use crate::poison::locked;
 use crate::transport::Stream;
 use crate::transport::read_hook::with_read_hook;
 use crate::transport::stream::Security;
@@ -103,7 +104,7 @@ impl ClientCertificate {
         loaded: &Loaded,
     ) -> Option<Instant> {
         let now = Instant::now();
-        let mut accepted = self.accepted.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut accepted = locked(&self.accepted);
         if !accepted.is_some_and(|(digest, until)| digest == loaded.digest && now < until) {
             let verify = || loaded.server.as_ref()?.accepts_for(chain);
             let left = loaded

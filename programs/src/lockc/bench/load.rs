@@ -1,7 +1,7 @@
 //! Loads the servers: clerks take and free locks without a pause. Each call in flight has a lock of
 //! its own, unless the load is contended.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::task::JoinSet;
@@ -12,6 +12,7 @@ use crate::cluster::Cluster;
 use crate::lockc::latency::Latencies;
 use crate::lockc::lazy_client::Failure;
 use lockservice::clerk::{Clerk, ConnectError, TryAcquired};
+use lockservice::poison::locked;
 
 /// The load to apply.
 #[derive(Debug, Clone, Copy)]
@@ -109,12 +110,12 @@ impl Load {
 impl Running {
     /// How many calls have been answered.
     pub(super) fn answered(&self) -> u64 {
-        counters(&self.counters).latencies.count()
+        locked(&self.counters).latencies.count()
     }
 
     /// The result since the load began, or since the last time this was called.
     pub(super) fn take_counters(&self) -> LoadCounters {
-        std::mem::replace(&mut counters(&self.counters), LoadCounters::new())
+        std::mem::replace(&mut locked(&self.counters), LoadCounters::new())
     }
 
     /// Ends the load. Every lock is free again, unless a call failed.
@@ -186,12 +187,7 @@ impl Caller {
             Err(failure) => (None, Some(Failure::from(failure))),
         };
         let asked = std::mem::replace(&mut self.asked, Instant::now());
-        counters(&self.counters).add(self.asked - asked, failure);
+        locked(&self.counters).add(self.asked - asked, failure);
         answer
     }
-}
-
-/// Locks the counters. Poisoning is ignored, because the counts are consistent after every step.
-fn counters(shared: &Mutex<LoadCounters>) -> MutexGuard<'_, LoadCounters> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }

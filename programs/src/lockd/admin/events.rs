@@ -1,7 +1,9 @@
 //! Keeps the most recent log events, for the status page.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
+
+use lockservice::poison::locked;
 
 /// How many events to keep: enough for several failovers.
 const MAX_EVENTS: usize = 100;
@@ -13,7 +15,7 @@ pub(in crate::lockd) fn note(line: Vec<u8>) {
     let Ok(line) = String::from_utf8(line) else {
         return;
     };
-    let mut events = EVENTS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut events = locked(&EVENTS);
     if events.len() == MAX_EVENTS {
         events.pop_front();
     }
@@ -22,7 +24,7 @@ pub(in crate::lockd) fn note(line: Vec<u8>) {
 
 /// The events as a JSON array, the last one first.
 pub(super) fn json() -> String {
-    let events = EVENTS.lock().unwrap_or_else(PoisonError::into_inner);
+    let events = locked(&EVENTS);
     let events: Vec<_> = events.iter().rev().map(String::as_str).collect();
     format!("[{}]", events.join(",\n"))
 }

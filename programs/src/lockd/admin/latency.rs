@@ -1,13 +1,14 @@
 //! How long calls took in the last quarter of an hour.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::Serialize;
 use tokio::time::{MissedTickBehavior, interval};
 
 use lockservice::metrics::MethodMetrics;
+use lockservice::poison::locked;
 use lockservice::server::Observer;
 
 /// The length of a period.
@@ -59,7 +60,7 @@ impl Latency {
     }
 
     fn add(&self, period: Period) {
-        let mut periods = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut periods = locked(&self.0);
         if periods.len() == PERIODS {
             periods.pop_front();
         }
@@ -68,7 +69,7 @@ impl Latency {
 
     /// The periods as JSON, the last one last.
     pub(super) fn json(&self) -> String {
-        let periods = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let periods = locked(&self.0);
         serde_json::to_string(&*periods).expect("numbers can be encoded")
     }
 }

@@ -15,9 +15,10 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout};
 
 use crate::clerk::call::orphans::open_session;
-use crate::clerk::call::single_flight::{SingleFlight, locked};
+use crate::clerk::call::single_flight::SingleFlight;
 use crate::clerk::error::AttemptError;
 use crate::config::{CALLS_PER_CONNECTION, DEADLINE_SLACK, DIAL_TIMEOUT, LONGEST_WAIT};
+use crate::poison::locked;
 use crate::rpc::{Batcher, Failure, PendingReply, Reply};
 use crate::service::{
     Answer, Extensible, LockServiceClient, LockServiceRequest, Refusal, Request, RoleName,

@@ -10,9 +10,9 @@ use tokio::time::{Instant, sleep};
 use super::Candidate;
 use crate::clerk::call::TimeLimit;
 use crate::clerk::call::backoff::jittered;
-use crate::clerk::call::single_flight::locked;
 use crate::clerk::error::{AcquireError, Unavailable};
 use crate::config::RETRY_DELAY_MAX;
+use crate::poison::locked;
 
 /// A job gives up when the time since its last contact with a server reaches this fraction of its
 /// record's lifetime. The fraction is a half, because the job may have last read the record a

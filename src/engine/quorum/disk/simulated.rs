@@ -6,13 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
 pub(crate) use self::writer::SimulatedWriter;
 use super::names::{is_new_snapshot, snapshot_position};
 use super::{Disk, DiskError, DiskFile, DiskId, Identity, LogPosition, SnapshotFile};
 use crate::engine::task;
+use crate::poison::locked;
 
 /// The size of a block, which is written or lost as a whole. Real blocks are larger; with small
 /// blocks a write can be torn in more ways.
@@ -261,15 +262,13 @@ impl SimulatedDisk {
 
     /// Starts or ends a stall, during which syncs of files block.
     pub fn stall(&self, is_wanted: bool) {
-        let stall = self.stall.0.lock();
-        stall.unwrap_or_else(PoisonError::into_inner).is_wanted = is_wanted;
+        locked(&self.stall.0).is_wanted = is_wanted;
         self.stall.1.notify_all();
     }
 
     /// Returns when a sync waits.
     pub fn until_stalled(&self) {
-        let stall = self.stall.0.lock();
-        let stall = stall.unwrap_or_else(PoisonError::into_inner);
+        let stall = locked(&self.stall.0);
         let waited = self.stall.1.wait_while(stall, |stall| stall.waiting == 0);
         drop(waited);
     }

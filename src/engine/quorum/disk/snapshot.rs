@@ -8,7 +8,7 @@
 //! published snapshot and sends it to others. A received snapshot must wait for that step until
 //! consensus has checked its sender and truncated the log.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, SystemTime};
 
 use bytes::{Buf as _, BufMut as _, Bytes};
@@ -16,6 +16,7 @@ use bytes::{Buf as _, BufMut as _, Bytes};
 use super::frame::{self, HEADER_BYTES, Header, Mark};
 use super::names::{is_new_snapshot, new_snapshot_name, snapshot_name, snapshot_position};
 use super::{Disk, DiskError, DiskFile, LogPosition, read_range};
+use crate::poison::locked;
 
 /// The bytes to write between syncs: 4 MiB. One large sync at the end would delay those of the log.
 const SYNC_BYTES: u64 = 4 << 20;
@@ -45,7 +46,7 @@ struct State {
 
 impl Store {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.state)
     }
 }
 
@@ -122,8 +123,7 @@ impl SnapshotStore {
     /// published already, or if a newer one is.
     pub(crate) fn publish(&self, file: &SnapshotFile) -> Result<(), DiskError> {
         let store = &self.0;
-        let publishing = store.publishing.lock();
-        let _publishing = publishing.unwrap_or_else(PoisonError::into_inner);
+        let _publishing = locked(&store.publishing);
         let old = self.current().map(|old| old.at());
         if old > Some(file.at()) {
             return Ok(());
@@ -168,7 +168,7 @@ impl Temporary {
     }
 
     fn name(&self) -> MutexGuard<'_, Option<String>> {
-        self.name.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.name)
     }
 }
 

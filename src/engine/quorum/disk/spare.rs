@@ -8,9 +8,11 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
+
+use crate::poison::{locked, unpoisoned};
 
 /// How much is synced at a time: 256 KiB. More would hold up the syncs of others.
 const SYNC_BYTES: u64 = 256 * 1024;
@@ -45,7 +47,7 @@ impl Spare {
         size: u64,
         take: impl FnOnce(&Path) -> io::Result<()>,
     ) -> io::Result<()> {
-        let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut next = locked(&self.next);
         let made = next.take().and_then(|next| next.recv().ok());
         if made != Some(size) {
             fill(&self.path, size)?;
@@ -70,7 +72,7 @@ impl Spare {
 impl Drop for Spare {
     /// Waits for the thread, so that the directory can be opened again.
     fn drop(&mut self) {
-        let next = self.next.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let next = unpoisoned(self.next.get_mut());
         let _ = next.take().map(|next| next.recv_timeout(FILL_TIMEOUT));
     }
 }

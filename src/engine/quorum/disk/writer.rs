@@ -8,7 +8,7 @@ use std::io;
 use std::mem;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread::{self, ThreadId};
 use std::time::{Duration, Instant};
 
@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use super::{Change, DiskError, Wal};
 use crate::engine::quorum::latency::Latency;
 use crate::metrics::{Histogram, Metrics};
+use crate::poison::{locked, unpoisoned};
 
 /// Called when a change is durable, or has failed.
 pub(crate) type Done = Box<dyn FnOnce(Result<(), DiskError>) + Send>;
@@ -170,7 +171,7 @@ impl fmt::Debug for Queue {
 
 impl Shared {
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.queue)
     }
 
     /// Waits for changes. Returns none when the queue is closed and empty.
@@ -179,7 +180,7 @@ impl Shared {
         let mut queue = self.queue();
         queue.busy_since = None;
         let queue = self.changed.wait_while(queue, is_idle);
-        let mut queue = queue.unwrap_or_else(PoisonError::into_inner);
+        let mut queue = unpoisoned(queue);
         queue.busy_since = Some(Instant::now());
         let changes = mem::take(&mut queue.changes);
         (!changes.is_empty()).then(|| (changes, mem::take(&mut queue.done)))

@@ -5,9 +5,10 @@
 //! A conflict proves a loss only if the entry was acknowledged before the request was sent. A
 //! pipelined request may have overtaken the one with that entry, as at followers of release 0.6.0.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use crate::engine::quorum::protocol::{Position, Vote};
+use crate::poison::locked;
 use crate::types::MemberId;
 
 /// What a member has acknowledged to a leader.
@@ -23,7 +24,7 @@ struct State {
 
 impl Acknowledged {
     fn update<T>(&self, leader: Vote, update: impl FnOnce(&mut State) -> T) -> T {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = locked(&self.0);
         if state.leader != Some(leader) {
             *state = State {
                 leader: Some(leader),

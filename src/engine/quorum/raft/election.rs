@@ -5,8 +5,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -21,6 +21,7 @@ use crate::engine::quorum::core::{ElectionTimer, LeaderLink, Timeouts};
 use crate::engine::quorum::entry::Membership;
 use crate::engine::quorum::link::Links;
 use crate::engine::quorum::protocol::{Ballot, Candidacy, Position, Unanswered, Vote};
+use crate::poison::locked;
 use crate::rpc::without_deadline;
 use crate::transport::Addr;
 use crate::types::{MemberId, Term};
@@ -67,7 +68,7 @@ impl Elections {
     }
 
     fn timer<T>(&self, access: impl FnOnce(&mut ElectionTimer, Now) -> T) -> T {
-        let mut timer = self.timer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut timer = locked(&self.timer);
         let now = Now(self.started.elapsed());
         if self.holds.load(Ordering::Relaxed) > 0 {
             timer.reset(now);

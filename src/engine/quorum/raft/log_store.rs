@@ -6,7 +6,7 @@ mod entries;
 use std::fmt::Debug;
 use std::io;
 use std::ops::RangeBounds;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use tokio::sync::{Notify, oneshot};
@@ -17,6 +17,7 @@ use crate::engine::quorum::disk::{Change, DiskError, LogEntry, LogPosition, LogW
 use crate::engine::quorum::entry::Entry;
 use crate::engine::quorum::metadata::MetadataStore;
 use crate::engine::quorum::protocol::{Position, Vote};
+use crate::poison::locked;
 use crate::types::Term;
 
 /// After how many more bytes the growth of the log is announced. 128 KiB: a tenth of the smallest
@@ -79,7 +80,7 @@ impl LogStore {
     }
 
     fn kept(&self) -> MutexGuard<'_, Kept> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.kept)
     }
 
     /// Whether this member follows `leader`, and has begun to write no later vote. Every reply

@@ -3,8 +3,9 @@
 //! openraft postpones a purge for entries in flight, but not for a snapshot in flight.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
+use crate::poison::locked;
 use crate::types::MemberId;
 
 /// The last snapshot that was sent to each member. Cheap to clone.
@@ -39,6 +40,6 @@ impl SentSnapshots {
     }
 
     fn by_member(&self) -> MutexGuard<'_, BTreeMap<MemberId, Sent>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.0)
     }
 }

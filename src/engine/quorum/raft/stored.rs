@@ -1,7 +1,7 @@
 //! What each member is known to have on its disk, by which a stale copy of its data shows.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use openraft::async_runtime::watch::WatchReceiver as _;
 
@@ -9,6 +9,7 @@ use super::Consensus;
 #[cfg(feature = "testkit")]
 use crate::engine::quorum::durability::Promises;
 use crate::engine::quorum::raft_state::RaftState;
+use crate::poison::locked;
 use crate::types::{MemberId, Term};
 
 /// The last term in which this process has seen each member lead.
@@ -22,7 +23,7 @@ impl Leaders {
     }
 
     fn terms(&self) -> MutexGuard<'_, BTreeMap<MemberId, Term>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.0)
     }
 }
 

@@ -2,7 +2,7 @@
 //! is part of the schedule.
 
 use std::mem;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -15,6 +15,7 @@ use super::super::{Change, DiskError, LogWriter, Wal};
 use super::SimulatedDisk;
 use crate::engine::quorum::latency::Latency;
 use crate::engine::task;
+use crate::poison::locked;
 
 /// A task that owns the log. It ends with its runtime: what was not written is lost then.
 #[derive(Debug)]
@@ -95,7 +96,7 @@ impl LogWriter for SimulatedWriter {
 
 impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.state)
     }
 }
 
