@@ -90,9 +90,8 @@ impl Shell {
             .env("PATH", path)
             // No command may reach a developer's servers at the default addresses.
             .env("LOCK_SERVERS", servers)
-            // A busy machine must cause neither a timeout nor a failover of the pair.
+            // A busy machine must not cause a timeout.
             .env("LOCK_TIMEOUT", &timeout)
-            .env("LOCK_PEER_TIMEOUT", &timeout)
             .process_group(0)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
