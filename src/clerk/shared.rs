@@ -248,7 +248,10 @@ impl Shared {
                 // Another call started the attempt with an earlier deadline. This call still has
                 // time, and tries again.
                 Ok(Err(AskError::Unanswered(_)))
-                    if limit.now < limit.deadline && !self.is_closed() => {}
+                    if limit.now < limit.deadline && !self.is_closed() =>
+                {
+                    limit.leave_backlog()
+                }
                 Ok(opened) => return opened.map_err(AskError::before_the_call),
                 Err(_) => return Err(self.servers.unanswered()),
             }

@@ -70,9 +70,8 @@ impl Place {
             }
         });
         let permit = servers.wait_queued(turn, limit).await?;
-        // A backlog leaves the next calls as little time as this one, so they count as short.
         if is_backlogged {
-            limit.begun = limit.now;
+            limit.leave_backlog();
         }
         Ok(permit)
     }

@@ -65,6 +65,12 @@ impl TimeLimit {
             self.deadline = extended.min(self.latest.unwrap_or(extended));
         }
     }
+
+    /// Notes that the operation has just waited behind others. A backlog leaves the next calls as
+    /// little time as this one, so it counts as short.
+    pub(in crate::clerk) const fn leave_backlog(&mut self) {
+        self.begun = self.now;
+    }
 }
 
 /// Returns at most a year. The clock overflows if [`Duration::MAX`] is added to it.

@@ -230,3 +230,23 @@ async fn the_search_follows_a_long_call_that_a_backlog_has_left_no_time_to_hedge
     sleep(2 * ATTEMPT_TIMEOUT).await;
     assert_eq!(timeout(LIMIT, clerk.lock("y")).await, Ok(Ok(true)));
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_search_follows_a_long_call_that_waited_for_a_session_that_another_failed_to_open() {
+    let pair = Pair::up().await;
+    let clerk = pair.builder().connect_lazily().expect("described well");
+    pair.a.on_others(Reply::Never);
+    pair.a.on_every_call(Reply::Never);
+    pair.a.set_role(None);
+    pair.b.on_others(Reply::Never);
+    let later = async {
+        sleep(LIMIT).await;
+        clerk.lock("y").await
+    };
+    let (first, second) = tokio::join!(clerk.lock("x"), later);
+    first.expect_err("no reply");
+    second.expect_err("no reply");
+    pair.b.on_others(Reply::Yes);
+    sleep(2 * ATTEMPT_TIMEOUT).await;
+    assert_eq!(timeout(LIMIT, clerk.lock("z")).await, Ok(Ok(true)));
+}
