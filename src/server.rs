@@ -43,6 +43,9 @@ pub use self::builder::ServerBuilder;
 pub use self::member::{MemberBuilder, MemberOptions};
 #[doc(inline)]
 pub use crate::config::{Limits, Quotas, Timing};
+#[cfg(feature = "quorum")]
+#[doc(hidden)]
+pub use crate::engine::DataDirState;
 #[cfg(all(feature = "quorum", feature = "testkit"))]
 #[doc(hidden)]
 pub use crate::engine::{durability, simulated};

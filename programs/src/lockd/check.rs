@@ -22,8 +22,7 @@ use crate::escape::escaped;
 use crate::exit::{Exit, block_on, complain};
 use crate::output::answer;
 use crate::units;
-use lockservice::engine::DataDirState;
-use lockservice::server::{BindError, MemberOptions};
+use lockservice::server::{BindError, DataDirState, MemberOptions};
 use lockservice::transport::Addr;
 
 /// Why a server would not start, or would be of no use.

@@ -252,6 +252,7 @@ const ARROWS: [(&str, &[&str]); 24] = [
     ("types", &[]),
     ("config", &[]),
     ("throttle", &[]),
+    ("poison", &[]),
     ("suspension", &[]),
     ("watched", &[]),
     ("fencing", &["types"]),
@@ -375,8 +376,8 @@ fn arrows_between_modules_point_one_way() {
         };
         for (number, line) in &source.lines {
             let used = line.split(library).skip(1).map(first_word);
-            // Every module may use `platform`, as it may use `std`.
-            let used = used.filter(|used| *used != "platform");
+            // Every module may use `platform` and `poison`, as it may use `std`.
+            let used = used.filter(|used| !["platform", "poison"].contains(used));
             for used in used.filter(|used| used != module && !allowed.contains(used)) {
                 writeln!(found, "    {path}:{number}: `{module}` uses `{used}`")
                     .expect("a string takes it");
