@@ -250,7 +250,7 @@ impl Shared {
                 Ok(Err(AskError::Unanswered(_)))
                     if limit.now < limit.deadline && !self.is_closed() =>
                 {
-                    limit.leave_backlog()
+                    limit.leave_backlog();
                 }
                 Ok(opened) => return opened.map_err(AskError::before_the_call),
                 Err(_) => return Err(self.servers.unanswered()),

@@ -246,7 +246,7 @@ fn the_pure_parts_draw_no_random_numbers_and_have_no_order_of_their_own() {
 }
 
 /// The modules that each module of the library may use, and those that the programs may.
-const ARROWS: [(&str, &[&str]); 24] = [
+const ARROWS: [(&str, &[&str]); 25] = [
     ("descriptors", &[]),
     ("user_file", &[]),
     ("types", &[]),
