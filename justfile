@@ -86,7 +86,7 @@ fuzz TARGET SECONDS="240":
 
 # Build the documentation and open it
 doc:
-    cargo doc --locked --no-deps --package lockservice --all-features --open
+    cargo doc --locked --no-deps --package lockservice --features blocking,quorum,testkit,tls --open
 
 # Render docs/ as a book, in target/book (needs mdbook)
 book *ARGS:

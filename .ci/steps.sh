@@ -12,7 +12,7 @@ programs() {
 # some code requires. `testkit` includes `server`.
 FEATURES=("" blocking server quorum tls testkit "testkit,quorum" "server,tls")
 
-# All of them.
+# All of them but `tls-aws-lc-rs`, which the steps `minimal-versions` and `providers` build.
 PUBLIC_FEATURES=blocking,quorum,testkit,tls
 
 # Those of both packages but `jemalloc`, whose C takes minutes to build even for a check.
@@ -203,6 +203,17 @@ check_axum_example() {
     cargo test --locked --workspace --bin lockservice-axum-example
 }
 
+# Runs an application that has the default provider of rustls, and lints what it is built of.
+check_providers() {
+    local bin clippy=(cargo clippy --locked --target-dir "${CARGO_TARGET_DIR:-target}/providers")
+    local application=(--manifest-path tests/tls-provider/Cargo.toml)
+    bin=$(programs)
+    scripts/check-providers "$bin"
+    cargo fmt --check "${application[@]}"
+    "${clippy[@]}" "${application[@]}" --features lockservice/tls-aws-lc-rs -- -D warnings
+    "${clippy[@]}" --package lockservice --lib --features server,tls-aws-lc-rs -- -D warnings
+}
+
 # Runs the fencing recipes of the manual on PostgreSQL and on a local S3 server.
 check_fencing() {
     compgen -G "/usr/lib/postgresql/*/bin/initdb" >/dev/null || from_conda initdb postgresql
@@ -353,7 +364,11 @@ check_doc() {
     local -x RUSTDOCFLAGS="-D warnings"
     # Without `internals`, so that no page links to what users cannot see.
     cargo doc --locked --no-deps --package lockservice --features "$PUBLIC_FEATURES"
-    nightly_rustdoc --all-features -- --cfg docsrs # as docs.rs does
+    nightly_rustdoc --features "$PUBLIC_FEATURES" -- --cfg docsrs # as docs.rs does
+    if grep -rlw _tls "${CARGO_TARGET_DIR:-target}/doc/lockservice" >&2; then
+        echo "these pages show the private feature \`_tls\`: name the public ones in the cfg" >&2
+        return 1
+    fi
 }
 
 # Prints the public API of the library, an item a line. Builds `cargo-public-api` if needed, which
@@ -405,6 +420,8 @@ step() {
         platforms) check_platforms ;;
         spelling) check_spelling ;;
         features) check_features ;;
+        minimal-versions) scripts/check-minimal-versions ;;
+        providers) check_providers ;;
         package) check_package ;;
         doc) check_doc ;;
         api) check_api ;;

@@ -17,9 +17,10 @@
 //! [`Clerk::request`] has the options, such as a timeout. The page of [`Clerk`] leads from each
 //! task to its method.
 //!
-//! Two servers, a *pair*, keep one table of named locks in memory. Or three or five, a *cluster*,
-//! keep it on disk. If a server is lost, clients continue with the others. A [`Clerk`] is the
-//! client. There are two kinds of lock:
+//! There are two engines. A Raft *cluster* of three or five servers keeps the locks on disk: use it
+//! for everything that must not be granted twice. A primary-backup *pair* keeps them in memory: use
+//! it on one reliable network, if you can accept [its limits](#limits-of-a-pair). A [`Clerk`] is
+//! the client of both. There are two kinds of lock:
 //!
 //! - **Owned**: [`Clerk::with_guard`] and [`Clerk::acquire`] wait for their turn, and get a
 //!   [`LockGuard`] with a fencing [`Token`]. The lock belongs to the clerk's session, which has a
@@ -31,39 +32,47 @@
 //!
 //! # Promises
 //!
-//! These are the promises of a pair, a primary and its backup. A cluster gives the same, tolerates
-//! partitions, and keeps the locks when all its servers restart.
+//! Both engines keep these promises through failovers:
 //!
-//! - An acknowledged operation is on both servers. Either can be lost; the other continues with it.
+//! - An acknowledged operation survives the loss of a server. It is on the disks of a majority of a
+//!   cluster, or in the memory of both servers of a whole pair.
 //! - Each operation executes at most once. Retries return the original result, also when it is
 //!   `false`.
 //! - Operations are linearizable: each takes effect at one moment between its call and its return.
 //! - An error says whether the operation may have happened.
 //! - Waiters are served first come, first served, also across failovers. Each grant has a higher
-//!   token than all earlier grants of that lock, also when both servers were lost, unless their
-//!   clocks were set back meanwhile.
+//!   token than all earlier grants of that lock, also when the servers have lost their state,
+//!   unless their clocks were set back meanwhile.
 //! - A holder whose lease expires learns of it, by its own clock, before the servers grant the lock
 //!   to another, also when no server answers. Of a [broken](Clerk::break_lock) lock it learns only
 //!   afterwards.
 //! - A server that hung and wakes never answers from its old state.
-//! - With an isolation address (`--isolation-address`), a server of a whole pair that drops off the
-//!   network acknowledges nothing, and undoes nothing that the other one has done. Without that
-//!   address, such an outage can be a partition.
 //! - A lost server that is started again rejoins by itself while clients continue.
 //!
-//! # What a pair does not promise
+//! A cluster also keeps them through network partitions, and when all its servers restart.
+//!
+//! # Limits
+//!
+//! - **A lease does not stop a process**, with either engine. A holder that pauses for longer than
+//!   its lease may write late; a fencing token lets the resource refuse that write ([`fencing`]).
+//! - A cluster serves only while a majority of its servers is connected.
+//! - Without certificates there is no authentication and no encryption: anyone who reaches the port
+//!   can lock and unlock. See [the features](#features) for TLS.
+//!
+//! ## Limits of a pair
 //!
 //! - **A network partition with clients on both sides is not tolerated.** Two servers cannot tell a
 //!   partition from a crash, so both may continue and both may grant the same lock. Their tokens
 //!   differ: a resource that checks them refuses the holder of the lower one once the other has
 //!   written. When the partition heals, one state is kept, and a guard that is not in it is lost
 //!   ([`LossReason::Diverged`]).
+//! - A server that drops off the network can cause such a partition, unless the pair has an
+//!   isolation address (`--isolation-address`). With one, that server of a whole pair acknowledges
+//!   nothing, and undoes nothing that the other one has done.
 //! - Nothing is on disk. If both servers are lost, or the second before the pair is whole again,
 //!   all locks are gone, and a new pair starts with none held.
-//! - A lease does not stop a process. A holder that pauses for longer than its lease may write
-//!   late; a fencing token lets the resource refuse that write ([`fencing`]).
-//! - Without certificates there is no authentication and no encryption, as in a cluster: anyone who
-//!   reaches the port can lock and unlock. The feature `tls` is for certificates.
+//!
+//! A pair is *whole* while both servers have all operations. `docs/pairs.md` lists its failures.
 //!
 //! # Servers in the same process
 //!
@@ -112,7 +121,7 @@
 #![cfg_attr(feature = "server", doc = "| [`server`] | a server: bind, run, stop |")]
 #![cfg_attr(
     feature = "testkit",
-    doc = "| [`testkit`] | a pair inside a test, with failures on command |"
+    doc = "| [`testkit`] | a pair or a cluster inside a test, with failures on command |"
 )]
 //!
 //! Modules that these pages do not show are internal, and new code should not use them.
@@ -133,6 +142,10 @@
 //! - `quorum`: `Server::member`, to run a member of a cluster, and `server`. With `testkit`, also
 //!   `testkit::Cluster`. Clients of a cluster need no feature.
 //! - `tls`: [`transport::Tls`](transport), encrypted connections with certificates on both sides.
+//!   It enables the provider ring of rustls.
+//! - `tls-aws-lc-rs`: the same API with aws-lc-rs, the default provider of rustls. Choose the
+//!   feature of the provider that your application has: with two, `rustls::ClientConfig::builder`
+//!   panics unless `install_default` was called. With both features, this crate uses ring.
 //! - `internals`: not public API. The programs and tests of this repository use it.
 
 // docs.rs sets `docsrs`, and its nightly rustdoc then shows the features that each item needs.
@@ -181,7 +194,7 @@ pub mod rpc;
 pub mod service;
 #[doc(hidden)]
 pub mod settings;
-#[cfg(feature = "tls")]
+#[cfg(feature = "_tls")]
 #[doc(hidden)]
 pub mod user_file;
 
@@ -243,7 +256,7 @@ mod pages {
     struct Library;
     #[doc = include_str!("../docs/recipes.md")]
     struct Recipes;
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "_tls")]
     #[doc = include_str!("../docs/security.md")]
     struct Security;
     #[doc = include_str!("../docs/testing.md")]

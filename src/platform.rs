@@ -130,7 +130,7 @@ pub(crate) fn sync_rename(directory: &Path, file: &Path) -> io::Result<()> {
 /// Whether other users can read a secret file. The access lists of Windows are not checked.
 ///
 /// A file of root may be readable by its group: systemd and Kubernetes hand out secrets that way.
-#[cfg(feature = "tls")]
+#[cfg(feature = "_tls")]
 pub(crate) fn is_exposed(file: &std::fs::Metadata) -> bool {
     cfg_select! {
         unix => {

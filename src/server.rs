@@ -10,7 +10,7 @@ mod builder;
 mod client_hosts;
 mod connection;
 mod drain;
-#[cfg(feature = "tls")]
+#[cfg(feature = "_tls")]
 mod gateway;
 mod greeting;
 mod http_budgets;
@@ -57,7 +57,7 @@ pub use self::access::{Access, IdentityUsage};
 pub use self::audit::{AUDIT, AUDITED};
 use self::client_hosts::ClientHosts;
 use self::drain::Drain;
-#[cfg(feature = "tls")]
+#[cfg(feature = "_tls")]
 #[doc(hidden)]
 pub use self::gateway::{
     Gateway, GatewayClient, GatewayConnection, GatewayError, GatewaySession, Grant, NoSecret,
@@ -323,7 +323,7 @@ impl Server {
     }
 
     /// Returns the gateway for clients that speak another protocol.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "_tls")]
     #[doc(hidden)]
     #[must_use]
     pub fn gateway(&self) -> Gateway {
@@ -368,7 +368,7 @@ impl Server {
             warnings: self.warnings,
             wall_clock: self.wall_clock,
             trust: self.trust,
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "_tls")]
             handing_over: handing_over.clone(),
             stopping: stopping.clone(),
             drain: Drain::new(),
@@ -474,7 +474,7 @@ struct Shared {
     trust: Trust,
     /// Set when the drain is over. The engine takes requests until every receiver is
     /// dropped, so that the gateway can close the sessions that no client knows yet.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "_tls")]
     handing_over: watch::Sender<bool>,
     /// Cancelled after the handover.
     stopping: CancellationToken,

@@ -3,12 +3,12 @@
 //! The programs and [`ClerkBuilder::from_env`](crate::ClerkBuilder::from_env) share it, so that a
 //! setting means the same to all of them.
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "_tls")]
 mod credentials;
 
 use std::time::Duration;
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "_tls")]
 pub use self::credentials::{Credentials, CredentialsError, FileSetting, tls_files};
 use crate::transport::{Addr, AddrError, Servers};
 

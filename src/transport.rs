@@ -24,7 +24,7 @@ mod servers;
 mod stream;
 mod system;
 mod tcp;
-#[cfg(feature = "tls")]
+#[cfg(any(feature = "tls", feature = "tls-aws-lc-rs"))]
 #[cfg_attr(
     not(feature = "server"),
     expect(dead_code, reason = "only a server asks who has connected")
@@ -48,13 +48,13 @@ pub(crate) use stream::Security;
 pub(crate) use stream::farewell;
 pub use stream::{Accept, Listener, Stream};
 pub use system::SystemNetwork;
-#[cfg(feature = "tls")]
+#[cfg(feature = "_tls")]
 #[doc(hidden)]
 pub use tls::{AccessToken, ClientCertificate};
-#[cfg(all(feature = "tls", feature = "server"))]
+#[cfg(all(feature = "_tls", feature = "server"))]
 pub(crate) use tls::{Detour, names_of};
-#[cfg(feature = "tls")]
+#[cfg(any(feature = "tls", feature = "tls-aws-lc-rs"))]
 pub use tls::{Tls, TlsError, TlsFiles, TlsMode};
-#[cfg(all(feature = "tls", feature = "server"))]
+#[cfg(all(feature = "_tls", feature = "server"))]
 #[doc(hidden)]
 pub use tls::{expiry_of_key, serial_number};

@@ -17,7 +17,7 @@ use super::shared::{Shared, keep_session};
 use crate::config::{HEDGE_DELAY, LEASE};
 use crate::rpc::Purpose;
 use crate::service::SessionTerms;
-#[cfg(feature = "tls")]
+#[cfg(feature = "_tls")]
 use crate::transport::Tls;
 use crate::transport::{Network, Servers, SystemNetwork};
 use crate::types::{Lease, SessionId, SessionName};
@@ -81,7 +81,7 @@ pub struct ClerkBuilder {
     inside: Option<SessionId>,
     network: Arc<dyn Network>,
     purpose: Purpose,
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "_tls")]
     tls: Option<Tls>,
 }
 
@@ -97,7 +97,7 @@ impl ClerkBuilder {
             inside: None,
             network: Arc::new(SystemNetwork::default()),
             purpose: Purpose::Client,
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "_tls")]
             tls: None,
         }
     }
@@ -195,7 +195,7 @@ impl ClerkBuilder {
     /// # Ok(())
     /// # }
     /// ```
-    #[cfg(feature = "tls")]
+    #[cfg(any(feature = "tls", feature = "tls-aws-lc-rs"))]
     pub fn tls(mut self, tls: Tls) -> Self {
         self.tls = Some(tls);
         self
@@ -248,12 +248,12 @@ impl ClerkBuilder {
     #[track_caller]
     pub fn connect_lazily(self) -> Result<Clerk, ConnectError> {
         expect_runtime();
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "_tls")]
         let network = match &self.tls {
             Some(tls) => tls.over(self.network),
             None => self.network,
         };
-        #[cfg(not(feature = "tls"))]
+        #[cfg(not(feature = "_tls"))]
         let network = self.network;
         let purpose = self.purpose;
         let servers = ServerList::new(

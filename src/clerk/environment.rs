@@ -11,9 +11,9 @@ use std::time::Duration;
 use super::error::EnvError;
 use super::{Clerk, ClerkBuilder};
 use crate::settings;
-#[cfg(feature = "tls")]
+#[cfg(feature = "_tls")]
 use crate::settings::{Credentials, FileSetting};
-#[cfg(feature = "tls")]
+#[cfg(feature = "_tls")]
 use crate::transport::{Tls, TlsError};
 use crate::types::{SessionId, SessionName};
 
@@ -46,8 +46,8 @@ impl ClerkBuilder {
     ///
     /// # Errors
     ///
-    /// [`EnvError`] if a value or a file is invalid. Also if a file is named and the feature `tls`
-    /// is off: the clerk never falls back to plaintext.
+    /// [`EnvError`] if a value or a file is invalid. Also if a file is named and the crate has no
+    /// feature for TLS: the clerk never falls back to plaintext.
     ///
     /// # Examples
     ///
@@ -105,11 +105,11 @@ impl<F: Fn(&'static str) -> Option<OsString>> Environment<F> {
             builder = builder.inside(SessionId(outer));
         }
         let files = TLS_FILES.map(|name| (name, self.value(name).map(PathBuf::from)));
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "_tls")]
         if let Some(tls) = load(&files)? {
             builder = builder.tls(tls);
         }
-        #[cfg(not(feature = "tls"))]
+        #[cfg(not(feature = "_tls"))]
         forbid(&files)?;
         Ok(builder)
     }
@@ -150,7 +150,7 @@ impl<F: Fn(&'static str) -> Option<OsString>> Environment<F> {
 /// Each of [`TLS_FILES`], with its value.
 type Files = [(&'static str, Option<PathBuf>); 4];
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "_tls")]
 fn load(files: &Files) -> Result<Option<Tls>, EnvError> {
     let files = files.each_ref().map(|(name, it)| (*name, it.as_deref()));
     let [cert, key, ca, token] = files;
@@ -161,7 +161,7 @@ fn load(files: &Files) -> Result<Option<Tls>, EnvError> {
 }
 
 /// Returns the variable whose file `error` is about.
-#[cfg(feature = "tls")]
+#[cfg(feature = "_tls")]
 fn variable_of(error: &TlsError, files: [FileSetting<'_>; 4]) -> &'static str {
     use TlsError::{Exposed, Invalid, Unreadable};
     let (Unreadable { path, .. } | Exposed { path } | Invalid { path, .. }) = error;
@@ -174,9 +174,10 @@ fn variable_of(error: &TlsError, files: [FileSetting<'_>; 4]) -> &'static str {
 }
 
 /// Fails if any file is named, in a build that cannot encrypt.
-#[cfg(any(test, not(feature = "tls")))]
+#[cfg(any(test, not(feature = "_tls")))]
 fn forbid(files: &Files) -> Result<(), EnvError> {
-    let problem = "it requires TLS: build `lockservice` with the feature `tls`, or unset it";
+    let problem = "it requires TLS: build `lockservice` with the feature `tls` or \
+                   `tls-aws-lc-rs`, or unset it";
     let set = files.iter().find(|(_, file)| file.is_some());
     set.map_or(Ok(()), |(name, _)| Err(EnvError::new(name, problem)))
 }

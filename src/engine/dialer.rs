@@ -17,7 +17,7 @@ pub(crate) enum Hosts {
     /// No host: the dialer is a client.
     None,
     /// The hosts that the dialer's server certificate is valid for.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "_tls")]
     Certified(Box<dyn Fn(&Addr) -> bool + Send + Sync>),
     /// Any host: the dialer runs as the same user on this machine, or this server authenticates
     /// nobody.
@@ -34,7 +34,7 @@ impl Dialer {
 
     /// Whether the dialer may speak for a server at one of `addresses`.
     #[cfg_attr(
-        not(feature = "tls"),
+        not(feature = "_tls"),
         expect(
             unused_variables,
             clippy::needless_pass_by_value,
@@ -44,7 +44,7 @@ impl Dialer {
     pub(crate) fn speaks_for(&self, addresses: impl IntoIterator<Item = Addr>) -> bool {
         match &self.hosts {
             Hosts::None => false,
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "_tls")]
             Hosts::Certified(is_for) => addresses.into_iter().any(|address| is_for(&address)),
             Hosts::All => true,
         }

@@ -107,7 +107,7 @@ impl ServerBuilder {
     }
 
     /// Sets the certificates of this server, and whom it trusts. Default: no TLS.
-    #[cfg(feature = "tls")]
+    #[cfg(any(feature = "tls", feature = "tls-aws-lc-rs"))]
     pub fn tls(mut self, tls: crate::transport::Tls) -> Self {
         self.config.trust.tls = Some(tls);
         self

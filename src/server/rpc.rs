@@ -89,14 +89,14 @@ impl ClientHandler {
     }
 
     /// Authorizes a request that the gateway executes in steps, and counts it as one call.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "_tls")]
     pub(super) fn admit(&self, mut request: Request) -> Result<(), Refusal> {
         let authorized = self.authorize(&mut request);
         authorized.inspect_err(|why| self.note_refusal(&request, *why))
     }
 
     /// Counts and audits the refusal of a request that does not reach the engine.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "_tls")]
     pub(super) fn note_refusal(&self, request: &Request, why: Refusal) {
         if let Some(timer) = RequestTimer::begin(&self.shared, request, &RequestTrace::default()) {
             timer.end(&Err(why), &self.address, &self.owned_times);
@@ -108,7 +108,7 @@ impl ClientHandler {
 
     /// Returns a handler for the steps of a request that [`Self::admit`] has counted: its requests
     /// count against no quota of calls.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "_tls")]
     pub(super) fn prepaid(&self) -> Self {
         let mut prepaid = self.clone();
         if let Some(caller) = &mut prepaid.caller {

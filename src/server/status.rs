@@ -36,9 +36,9 @@ impl Shared {
             cpu_time: cpu_time(),
             busy_poll: self.timing.busy_poll,
             version,
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "_tls")]
             certificate: self.trust.valid_for(),
-            #[cfg(not(feature = "tls"))]
+            #[cfg(not(feature = "_tls"))]
             certificate: None,
             access,
             timing: self.engine.timing(),

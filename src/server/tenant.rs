@@ -39,13 +39,13 @@ impl Tenant {
     }
 
     /// Counts an HTTP request until the permit is dropped.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "_tls")]
     pub(super) fn begin_request(&self, quotas: Quotas) -> Result<Permit, Rejection> {
         take(&self.requests, quotas, self.connections.taken())
     }
 
     /// Counts an idle connection until the permit is dropped. None if it must be closed.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "_tls")]
     pub(super) fn keep_idle(&self, quotas: Quotas) -> Option<Permit> {
         let used = self.connections.taken() + self.requests.taken();
         take(&self.idle, quotas, used).ok()

@@ -1,15 +1,15 @@
 //! Decides who may connect, for which purpose, and what clients may do.
 
 #![cfg_attr(
-    not(feature = "tls"),
+    not(feature = "_tls"),
     expect(clippy::unused_self, reason = "there is no certificate to look at")
 )]
 
 use std::future::pending;
 use std::sync::Arc;
-#[cfg(feature = "tls")]
+#[cfg(feature = "_tls")]
 use std::sync::OnceLock;
-#[cfg(feature = "tls")]
+#[cfg(feature = "_tls")]
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -20,14 +20,14 @@ use super::policy::Credential;
 use crate::engine::{Dialer, Hosts};
 use crate::rpc::{Purpose, Rejection};
 use crate::transport::{Addr, BoxFuture, Network, Security, Stream};
-#[cfg(feature = "tls")]
+#[cfg(feature = "_tls")]
 use crate::transport::{Detour, Tls, names_of};
 
 /// How a server authenticates and authorizes its connections.
 #[derive(Debug, Clone, Default)]
 pub struct Trust {
     /// Its certificates, and the CAs that it trusts. Default: no TLS.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "_tls")]
     pub tls: Option<Tls>,
     /// What clients may do. Default: everything.
     ///
@@ -44,7 +44,7 @@ impl Trust {
         network: Arc<dyn Network>,
         detour: Option<(&Addr, &Addr)>,
     ) -> Arc<dyn Network> {
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "_tls")]
         if let Some(tls) = &self.tls {
             let detour = detour.map(|(via, to)| Detour {
                 via: via.clone(),
@@ -63,7 +63,7 @@ impl Trust {
     }
 
     /// How long the server's certificate is still valid; none without TLS.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "_tls")]
     pub(super) fn valid_for(&self) -> Option<Duration> {
         self.tls.as_ref()?.valid_for()
     }
@@ -80,7 +80,7 @@ impl Trust {
     }
 
     /// Whether a connection is not encrypted, and must be.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "_tls")]
     pub(super) fn is_too_open(&self, security: Option<&Security>) -> bool {
         let is_required = self.tls.as_ref().is_some_and(Tls::is_required);
         is_required && matches!(security, Some(Security::Plaintext))
@@ -90,7 +90,7 @@ impl Trust {
     /// that function only after something was read from the stream.
     ///
     /// Without an access policy, every certificate is one of an administrator.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "_tls")]
     pub fn administrator(&self, stream: &Stream) -> impl Fn() -> bool + Send + Sync + use<> {
         let access = self.access.clone();
         let security = stream.shared_security();
@@ -112,7 +112,7 @@ impl Trust {
             Some(caller) => caller.changes().map(|()| "its rights have changed").boxed(),
             None => pending().boxed(),
         };
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "_tls")]
         if let Some(tls) = &self.tls
             && let Some(Security::Tls {
                 chain,
@@ -142,7 +142,7 @@ impl Trust {
     /// Returns the rejection of a connection that is not secure enough for its purpose. The engine
     /// decides which servers and administrators it admits.
     pub(super) fn refuse(&self, stream: &Stream, purpose: &Purpose) -> Option<Rejection> {
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "_tls")]
         if self.is_too_open(stream.security()) {
             return Some(Rejection::Plaintext);
         }
@@ -152,7 +152,7 @@ impl Trust {
 
     /// Returns the rejection of a dialer whose access token is not accepted.
     fn refuse_token(&self, stream: &Stream) -> Option<Rejection> {
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "_tls")]
         if let Some(Security::AccessToken(_)) = stream.security()
             && self.caller(stream)?.name().is_none()
         {
@@ -177,7 +177,7 @@ impl Trust {
 
     fn hosts(&self, stream: &Stream) -> Hosts {
         match stream.security() {
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "_tls")]
             Some(Security::Tls { chain, .. })
                 if self.tls.as_ref().is_some_and(|tls| tls.is_server(chain)) =>
             {
@@ -198,12 +198,12 @@ impl Trust {
 fn credentials(security: Option<&Security>) -> Vec<Credential> {
     match security {
         Some(Security::Local { uid }) => vec![Credential::User(*uid)],
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "_tls")]
         Some(Security::Tls { chain, .. }) => {
             let names = chain.first().map(names_of).unwrap_or_default();
             names.iter().map(|name| Credential::name(name)).collect()
         }
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "_tls")]
         Some(Security::AccessToken(hash)) => vec![Credential::AccessToken(*hash)],
         _ => vec![],
     }

@@ -91,7 +91,7 @@ impl FromStr for Addr {
 
 impl Addr {
     /// The host of a TCP address: a name, or an IP address without brackets.
-    #[cfg(feature = "tls")]
+    #[cfg(any(feature = "tls", feature = "tls-aws-lc-rs"))]
     #[must_use]
     pub fn host(&self) -> Option<String> {
         let Self::Tcp(text) = self else {
@@ -106,7 +106,7 @@ impl Addr {
 
     /// Whether it means every address of its host. A server can listen on it, but it cannot be
     /// dialed.
-    #[cfg(any(feature = "quorum", feature = "tls"))]
+    #[cfg(any(feature = "quorum", feature = "_tls"))]
     pub(crate) fn is_any_host(&self) -> bool {
         let Self::Tcp(text) = self else {
             return false;

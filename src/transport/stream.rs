@@ -8,18 +8,18 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "_tls")]
 use rustls::pki_types::CertificateDer;
 use tokio::io::{
     AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf, copy, sink,
 };
-#[cfg(feature = "tls")]
+#[cfg(feature = "_tls")]
 use tokio::runtime::Handle;
 
 use tokio::time::timeout;
 
 use super::Addr;
-#[cfg(feature = "tls")]
+#[cfg(feature = "_tls")]
 use crate::types::AccessTokenHash;
 
 /// A byte stream in both directions: TCP, a Unix socket, memory, or a decorator around one of them.
@@ -39,9 +39,9 @@ pub struct Stream {
 pub(crate) enum Security {
     /// It comes from a process of this user on this machine.
     Local { uid: u32 },
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "_tls")]
     Plaintext,
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "_tls")]
     Tls {
         /// The dialer has proven that it has the first of these certificates.
         chain: Arc<[CertificateDer<'static>]>,
@@ -53,10 +53,10 @@ pub(crate) enum Security {
         verified_by: u64,
     },
     /// TLS, and the dialer speaks HTTP and has no certificate.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "_tls")]
     Anonymous,
     /// TLS, and the dialer has shown an access token instead of a certificate.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "_tls")]
     AccessToken(AccessTokenHash),
 }
 
@@ -65,9 +65,9 @@ impl Security {
     pub(crate) const fn is_tls(&self) -> bool {
         match self {
             Self::Local { .. } => false,
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "_tls")]
             Self::Plaintext => false,
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "_tls")]
             Self::Tls { .. } | Self::Anonymous | Self::AccessToken(_) => true,
         }
     }
@@ -114,7 +114,7 @@ impl Stream {
     }
 
     /// Like `security`, but returns the shared cell, for a caller that reads it later.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "_tls")]
     pub(crate) fn shared_security(&self) -> Option<Arc<OnceLock<Security>>> {
         self.security.clone()
     }

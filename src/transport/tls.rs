@@ -15,6 +15,7 @@ mod incoming;
 mod loaded;
 mod own;
 mod pem;
+mod provider;
 mod recheck;
 mod revocation;
 #[cfg(test)]

@@ -55,7 +55,7 @@ impl ClientId {
     }
 
     /// Returns a new random id for a client of the gateway. Its secret is a ticket too.
-    #[cfg(any(test, all(feature = "server", feature = "tls")))]
+    #[cfg(any(test, all(feature = "server", feature = "_tls")))]
     pub(crate) fn stateless(lease: Lease) -> Self {
         Self::of_ticket(lease).with_variant(Self::STATELESS)
     }

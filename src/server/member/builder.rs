@@ -91,7 +91,7 @@ impl MemberBuilder {
     }
 
     /// Sets the certificates of this server, and the CAs that it trusts. Default: no TLS.
-    #[cfg(feature = "tls")]
+    #[cfg(any(feature = "tls", feature = "tls-aws-lc-rs"))]
     pub fn tls(mut self, tls: crate::transport::Tls) -> Self {
         self.options.trust.tls = Some(tls);
         self

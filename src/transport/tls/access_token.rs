@@ -6,10 +6,10 @@
 use std::io;
 use std::path::Path;
 
-use ring::digest::{SHA256, digest};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 use super::files::{Reader, TlsError, check_access, invalid};
+use super::provider::sha256;
 use crate::types::AccessTokenHash;
 use crate::user_file::{FileKind, MIN_SECRET_BYTES, decode};
 
@@ -95,8 +95,7 @@ impl std::fmt::Debug for AccessToken {
 }
 
 fn hash(token: &[u8]) -> AccessTokenHash {
-    let digest = digest(&SHA256, token);
-    AccessTokenHash(digest.as_ref().try_into().expect("it has 32 bytes"))
+    AccessTokenHash(sha256(token))
 }
 
 #[cfg(test)]

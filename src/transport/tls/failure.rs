@@ -5,7 +5,7 @@ use std::path::Path;
 
 use rustls::{AlertDescription, CertificateError, Error};
 
-/// What ring can verify and sign.
+/// What every provider can verify and sign.
 pub(super) const ALGORITHMS: &str = "expected ECDSA P-256 or P-384, Ed25519, or RSA of 2048 to \
                                      4096 bits (P-521, Ed448 and SHA-1 are not supported)";
 

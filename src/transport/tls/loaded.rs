@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use rustls::client::{ClientConfig, Resumption, WantsClientCert, verify_server_name};
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, ParsedCertificate};
@@ -18,6 +18,7 @@ use super::access_token::AccessToken;
 use super::files::{Reader, TlsError, TlsFiles, check_access, invalid};
 use super::http::HttpConfigs;
 use super::own;
+use super::provider::{provider, provider_without_p384};
 use super::revocation::Revoked;
 use super::verifier::Authorities;
 use super::x509::Certificate;
@@ -214,7 +215,7 @@ fn server(
 ) -> ServerConfig {
     let mut server = ServerConfig::builder_with_provider(Arc::new(provider))
         .with_protocol_versions(&[&TLS13])
-        .expect("ring has cipher suites for TLS 1.3")
+        .expect("each provider has cipher suites for TLS 1.3")
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(key);
     server.alpn_protocols = vec![ALPN.to_vec()];
@@ -229,7 +230,7 @@ fn server(
 fn client(servers: &Authorities) -> ConfigBuilder<ClientConfig, WantsClientCert> {
     ClientConfig::builder_with_provider(Arc::new(provider_without_p384()))
         .with_protocol_versions(&[&TLS13])
-        .expect("ring has cipher suites for TLS 1.3")
+        .expect("each provider has cipher suites for TLS 1.3")
         .dangerous() // The custom verifier runs the standard verifier first.
         .with_custom_certificate_verifier(servers.server_verifier())
 }
@@ -285,21 +286,4 @@ impl ServerSide {
 
 fn time_until(end: SystemTime) -> Duration {
     end.duration_since(SystemTime::now()).unwrap_or_default()
-}
-
-#[expect(
-    deprecated,
-    reason = "it has no post-quantum key exchange; the others take much longer to build"
-)]
-fn provider() -> CryptoProvider {
-    ring::default_provider()
-}
-
-/// A server picks P-384 whenever both sides have it. In ring, that group takes longer than all the
-/// rest of the handshake, which is too slow when a whole fleet reconnects.
-fn provider_without_p384() -> CryptoProvider {
-    CryptoProvider {
-        kx_groups: vec![ring::kx_group::X25519, ring::kx_group::SECP256R1],
-        ..provider()
-    }
 }

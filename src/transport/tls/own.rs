@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use humantime::format_rfc3339_seconds;
+use rustls::SignatureScheme;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -14,6 +15,15 @@ use super::files::{NOT_VALID_YET, TlsError, TlsFiles, invalid};
 use super::name_of;
 use super::verifier::Authorities;
 use super::x509::Certificate;
+
+/// A signature scheme for each kind of key in [`ALGORITHMS`]. aws-lc-rs loads other keys too, but a
+/// peer with ring cannot verify those, and the handshake would fail without saying why.
+const SCHEMES: [SignatureScheme; 4] = [
+    SignatureScheme::ECDSA_NISTP256_SHA256,
+    SignatureScheme::ECDSA_NISTP384_SHA384,
+    SignatureScheme::ED25519,
+    SignatureScheme::RSA_PSS_SHA256,
+];
 
 /// Combines a chain, which is not empty, with its key. Checks what does not depend on the CA: a
 /// client need not trust its own.
@@ -42,7 +52,9 @@ pub(super) fn certified_key(
             name.to_str()
         )));
     }
-    let key = provider.key_provider.load_private_key(key).map_err(|_| {
+    let key = provider.key_provider.load_private_key(key).ok();
+    let key = key.filter(|it| it.choose_scheme(&SCHEMES).is_some());
+    let key = key.ok_or_else(|| {
         let problem = format!(
             "is not a supported private key: {ALGORITHMS}; reissue the certificate for a key from \
              `openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256`"
