@@ -35,10 +35,10 @@ use crate::types::{LockName, LockValue, Retention, Seq, SessionId, Token};
 /// - alone: if the lock was broken, if its [`at_most`](crate::clerk::LockRequest::at_most) limit
 ///   has ended, or if the servers were partitioned and kept a state without this grant.
 ///
-/// Then others may hold the lock. So a task that works under it watches [`lost`](Self::lost). Even
-/// that comes too late for a process that was suspended, together with its machine's clock. If two
-/// holders would do harm, send the [`token`](Self::token) with each write, to a resource that
-/// refuses tokens lower than one it has seen: see [`fencing`](crate::fencing).
+/// Then others may hold the lock. So run the work by [`with_guard`](Self::with_guard), which drops
+/// it at a loss. Even that comes too late for a process that was suspended, together with its
+/// machine's clock. If two holders would do harm, send the [`token`](Self::token) with each write,
+/// to a resource that refuses tokens lower than one it has seen: see [`fencing`](crate::fencing).
 ///
 /// A holder that computes for long, or blocks its thread, keeps the lock (see
 /// [`Clerk`](crate::clerk::Clerk)); it can check [`state`](Self::state) meanwhile. So does a holder
@@ -123,11 +123,16 @@ impl LockGuard {
         self.loss().map_or(Ok(self), |reason| Err(reason.into()))
     }
 
+    /// Notes that the current task holds the lock now, for the warning about a self-deadlock.
+    pub(super) fn move_to_current_task(&self) {
+        let own = &self.acquisition.shared().own;
+        own.moved_here(self.acquisition.view());
+    }
+
     /// Notes that the work begins on a blocking thread. Errors if the lock was lost while the work
     /// waited for that thread.
     pub(in crate::clerk) fn begin_on_thread(&self) -> Result<(), AcquireError> {
-        let own = &self.acquisition.shared().own;
-        own.moved_here(self.acquisition.view());
+        self.move_to_current_task();
         self.loss().map_or(Ok(()), |reason| Err(reason.into()))
     }
 
@@ -141,6 +146,9 @@ impl LockGuard {
     /// If the lease expires, this returns before the servers can grant the lock to another, also
     /// when none of them answers. Of other losses it learns only afterwards: when the lock was
     /// broken, and when a pair was partitioned or lost both servers.
+    ///
+    /// Prefer [`with_guard`](Self::with_guard). In a `select!`, write `biased;` and put this branch
+    /// first. Otherwise the work can take another step after a pause that has outlasted the lease.
     ///
     /// # Panics
     ///
@@ -437,6 +445,10 @@ impl<G> TryAcquired<G> {
     }
 
     /// Whether the lock was acquired.
+    ///
+    /// **`if clerk.try_acquire(name).await?.is_acquired() { .. }` runs without the lock**, because
+    /// the guard is dropped before the block begins. To work under the lock, take the guard from
+    /// [`acquired`](Self::acquired).
     #[must_use]
     pub const fn is_acquired(&self) -> bool {
         matches!(self, Self::Acquired(_))

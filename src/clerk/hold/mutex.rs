@@ -175,13 +175,7 @@ impl CohortMutex {
         &self,
         work: impl AsyncFnOnce(&CohortGuard) -> T,
     ) -> Result<T, WithLockError> {
-        let mut guard = self.lock().await?;
-        guard.drop_is_cancellation = true;
-        let output = unless(guard.lost(), work(&guard)).await?;
-        if let Some(lock) = guard.pass_on() {
-            lock.release_after_work().await?;
-        }
-        Ok(output)
+        self.lock().await?.with_guard(work).await
     }
 
     /// Waits for the lock, for any length of time.
@@ -374,6 +368,34 @@ impl CohortGuard {
     /// Safe.
     pub async fn lost(&self) -> LossReason {
         self.guard().lost().await
+    }
+
+    /// Runs `work` under this guard, and passes the lock on or releases it. It is the second half
+    /// of [`CohortMutex::with_guard`]; [`LockGuard::with_guard`] says when to use it.
+    ///
+    /// # Errors
+    ///
+    /// [`WithLockError`], as for [`LockGuard::with_guard`].
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime, and if `work` panics.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, so is `work`. If that had begun, the lock is released in the
+    /// background, so the next holder gets a higher token.
+    pub async fn with_guard<T>(
+        mut self,
+        work: impl AsyncFnOnce(&Self) -> T,
+    ) -> Result<T, WithLockError> {
+        locked(&self.member.0.cohort.state).holder = Some(Caller::current());
+        self.drop_is_cancellation = true;
+        let output = unless(self.lost(), work(&self)).await?;
+        if let Some(lock) = self.pass_on() {
+            lock.release_after_work().await?;
+        }
+        Ok(output)
     }
 
     /// Passes the lock on, or releases it. Only a release asks the servers, so a task that passes

@@ -230,13 +230,7 @@ impl OnceRequest {
         let Once::Due(guard) = self.begin().await? else {
             return Ok(Ok(None));
         };
-        let output = tokio::select! {
-            biased;
-            reason = guard.lost() => return Err(OnceError::Lost(reason)),
-            output = job(&guard) => output,
-        };
-        guard.finish(output.is_ok()).await?;
-        Ok(output.map(Some))
+        Ok(guard.with_guard(job).await?.map(Some))
     }
 
     /// Like [`with_guard`](Self::with_guard), on one of Tokio's blocking threads. That thread owns

@@ -26,6 +26,8 @@ impl Clerk {
     /// [`token`](LockGuard::token) with each write: see [`fencing`](crate::fencing).
     ///
     /// Commit a database transaction inside `work`, or the next holder may read before the commit.
+    /// A cancellation does not recall a commit that was sent. So where a caller can be cancelled,
+    /// as a request handler can, spawn [`LockGuard::with_guard`] instead.
     ///
     /// # Examples
     ///
@@ -111,10 +113,7 @@ impl Clerk {
     /// # async fn work(token: u64) {}
     /// # async fn example(clerk: Clerk) -> Result<(), Box<dyn std::error::Error>> {
     /// let guard = clerk.acquire("jobs/nightly").await?;
-    /// tokio::select! {
-    ///     () = work(guard.token().0) => guard.release().await?,
-    ///     reason = guard.lost() => eprintln!("stopped: {reason}"),
-    /// }
+    /// guard.with_guard(async |guard| work(guard.token().0).await).await?;
     /// # Ok(())
     /// # }
     /// ```
@@ -135,15 +134,21 @@ impl Clerk {
     ///
     /// ```no_run
     /// # use std::time::Duration;
-    /// # use lockservice::{Clerk, Token};
+    /// # use lockservice::{Clerk, LockGuard, Token};
+    /// # use tokio_util::task::TaskTracker;
     /// # async fn book(token: Token) {}
-    /// # async fn status(clerk: Clerk) -> u16 {
+    /// # async fn status(clerk: Clerk, tasks: TaskTracker) -> u16 {
     /// let request = clerk.request("account/7").timeout(Duration::from_secs(2));
-    /// match request.with_guard(async |guard| book(guard.token()).await).await {
-    ///     Ok(()) => 200,
-    ///     Err(error) if error.is_timeout() => 409, // others hold it
-    ///     Err(error) if error.was_begun() => 500, // the lock was lost during the work
-    ///     Err(_) => 503,
+    /// let guard = match request.acquire().await {
+    ///     Ok(guard) => guard,
+    ///     Err(error) if error.is_timeout() => return 409, // others hold it
+    ///     Err(_) => return 503,
+    /// };
+    /// // In a task of its own, the work finishes under the lock even if the handler is dropped.
+    /// let work = async |guard: &LockGuard| book(guard.token()).await;
+    /// match tasks.spawn(guard.with_guard(work)).await {
+    ///     Ok(Ok(())) => 200,
+    ///     _ => 500, // the lock was lost, or the work has panicked
     /// }
     /// # }
     /// ```
@@ -213,9 +218,9 @@ impl Clerk {
     /// # async fn example(clerk: Clerk) -> Result<(), Box<dyn std::error::Error>> {
     /// loop {
     ///     let leadership = clerk.campaign("scheduler/leader").await?;
-    ///     tokio::select! {
-    ///         () = lead(leadership.token()) => return Ok(leadership.release().await?),
-    ///         reason = leadership.lost() => eprintln!("deposed: {reason}"),
+    ///     match leadership.with_guard(async |guard| lead(guard.token()).await).await {
+    ///         Ok(()) => return Ok(()),
+    ///         Err(error) => eprintln!("deposed: {error}"),
     ///     }
     /// }
     /// # }

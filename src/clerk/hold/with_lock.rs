@@ -31,7 +31,7 @@ impl Clerk {
     /// Use it instead of `spawn_blocking` under a lock. Nothing can stop a thread, so the thread
     /// owns the guard: the lock stays held if the caller is cancelled, and if `main` returns. Only
     /// a [loss](LockGuard) ends it earlier, which `work` can see in the guard's
-    /// [`state`](LockGuard::state).
+    /// [`state`](LockGuard::state). [`close`](Self::close) causes one, so wait for `work` first.
     ///
     /// # Errors
     ///
@@ -82,7 +82,7 @@ impl LockRequest {
         self,
         work: impl AsyncFnOnce(&LockGuard) -> T,
     ) -> Result<T, WithLockError> {
-        self.acquire().await?.work(work).await
+        self.acquire().await?.with_guard(work).await
     }
 
     /// [`Clerk::with_guard_blocking`] with the options of this request. Its
@@ -110,9 +110,7 @@ impl AllRequest {
         self,
         work: impl AsyncFnOnce(&LockGuards) -> T,
     ) -> Result<T, WithLockError> {
-        let guards = self.acquire().await?;
-        let output = unless(guards.lost(), work(&guards)).await?;
-        guards.release_after_work().await.map(|()| output)
+        self.acquire().await?.with_guards(work).await
     }
 
     /// [`Clerk::with_guard_blocking`] for all of the locks.
@@ -132,7 +130,7 @@ impl AnyRequest {
         self,
         work: impl AsyncFnOnce(&LockGuard) -> T,
     ) -> Result<T, WithLockError> {
-        self.acquire().await?.work(work).await
+        self.acquire().await?.with_guard(work).await
     }
 
     /// [`Clerk::with_guard_blocking`] for one of the locks. The guard's [`name`](LockGuard::name)
@@ -248,6 +246,18 @@ pub(super) async fn unless<T>(
 }
 
 impl LockGuards {
+    /// [`LockGuard::with_guard`] for all of these locks. If any of them is lost, the work is
+    /// dropped.
+    #[doc(alias = "with_guard")]
+    pub async fn with_guards<T>(
+        self,
+        work: impl AsyncFnOnce(&Self) -> T,
+    ) -> Result<T, WithLockError> {
+        self.iter().for_each(LockGuard::move_to_current_task);
+        let output = unless(self.lost(), work(&self)).await?;
+        self.release_after_work().await.map(|()| output)
+    }
+
     /// Releases the locks. Errors if one of them may not have been held until now.
     pub(crate) async fn release_after_work(self) -> Result<(), WithLockError> {
         let released = join_all(self.into_iter().map(LockGuard::release_after_work)).await;
@@ -256,7 +266,45 @@ impl LockGuards {
 }
 
 impl LockGuard {
-    async fn work<T>(self, work: impl AsyncFnOnce(&Self) -> T) -> Result<T, WithLockError> {
+    /// Runs `work` under this lock, which is held already, and releases the lock.
+    ///
+    /// It is the second half of [`Clerk::with_guard`]. Use it if a cancellation should end the wait
+    /// for the lock, but not the work: a statement or request that the work has sent outlives a
+    /// cancellation, and can take effect after the next holder has begun.
+    ///
+    /// # Errors
+    ///
+    /// [`WithLockError::Lost`] if the lock is lost: `work` is dropped at its current await, or does
+    /// not begin. [`WithLockError::NotHeld`] if only the release finds the loss.
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime, and if `work` panics; then the lock is released in the background.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, so is `work`, and the lock is released in the background. Spawn
+    /// the future to prevent that, and await its task before you [close](Clerk::close) the clerk.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use lockservice::{Clerk, LockGuard, Token};
+    /// # use tokio_util::task::TaskTracker;
+    /// # async fn book(token: Token) {}
+    /// # type Error = Box<dyn std::error::Error>;
+    /// # async fn example(clerk: Clerk, tasks: TaskTracker) -> Result<(), Error> {
+    /// let guard = clerk.acquire("account/7").await?; // a cancellation leaves the queue
+    /// let work = async |guard: &LockGuard| book(guard.token()).await;
+    /// tasks.spawn(guard.with_guard(work)).await??; // a cancellation lets the work finish
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn with_guard<T>(
+        self,
+        work: impl AsyncFnOnce(&Self) -> T,
+    ) -> Result<T, WithLockError> {
+        self.move_to_current_task();
         let output = unless(self.lost(), work(&self)).await?;
         self.release_after_work().await.map(|()| output)
     }

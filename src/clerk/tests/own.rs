@@ -52,6 +52,75 @@ async fn a_task_that_waits_for_another_task_of_its_clerk_is_not_warned() {
     assert_eq!(warnings.take(), [""; 0]);
 }
 
+/// Spawns `work`, which waits for its own lock after a while. Only it may be warned, and not the
+/// task that has acquired the lock and asks for it first.
+async fn only_the_work_is_told<T: Send + 'static>(
+    warnings: &Log,
+    wait: impl Future<Output = ()>,
+    work: impl Future<Output = T> + Send + 'static,
+) {
+    let work = tokio::spawn(work);
+    sleep(LIMIT).await;
+    wait.await;
+    assert_eq!(warnings.take(), [""; 0]);
+    work.await.expect("it ends");
+    let told = warnings.take();
+    assert!(
+        told.len() == 1 && told[0].contains("its own task"),
+        "{told:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_guard_belongs_to_the_task_that_runs_its_work() {
+    let pair = Pair::up().await;
+    let clerk = pair.clerk().await;
+    let (warnings, _keeps) = Log::keep(Level::WARN);
+    let wait_after = |delay| {
+        let request = clerk.request("x");
+        async move {
+            sleep(delay).await;
+            assert!(waits_for_its_own(request).await);
+        }
+    };
+    pair.a.on_acquires([Granted(Token(1)), Queued, Queued]);
+    let guard = clerk.acquire("x").await.expect("granted");
+    let nested = wait_after(3 * LIMIT);
+    let work = guard.with_guard(async |_| nested.await);
+    only_the_work_is_told(&warnings, wait_after(Duration::ZERO), work).await;
+
+    pair.a.on_acquires([Granted(Token(2)), Queued, Queued]);
+    let guards = clerk.acquire_all(["x"]).await.expect("granted");
+    let nested = wait_after(3 * LIMIT);
+    let work = guards.with_guards(async |_| nested.await);
+    only_the_work_is_told(&warnings, wait_after(Duration::ZERO), work).await;
+
+    pair.a.on_acquires([Granted(Token(3)), Queued, Queued]);
+    let job = clerk.once("x", "key").begin().await.expect("answered");
+    let job = job.due().expect("it has not run");
+    let nested = wait_after(3 * LIMIT);
+    let work = job.with_guard(async |_| nested.map(Err::<(), ()>).await);
+    only_the_work_is_told(&warnings, wait_after(Duration::ZERO), work).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_guard_of_a_mutex_belongs_to_the_task_that_runs_its_work() {
+    let pair = Pair::up().await;
+    let mutex = pair.clerk().await.mutex("x").expect("a name");
+    let (warnings, _keeps) = Log::keep(Level::WARN);
+    let wait_after = |delay| {
+        let mutex = mutex.clone();
+        async move {
+            sleep(delay).await;
+            assert!(timeout(LIMIT, mutex.lock()).await.is_err());
+        }
+    };
+    let guard = mutex.lock().await.expect("granted");
+    let nested = wait_after(3 * LIMIT);
+    let work = guard.with_guard(async |_| nested.await);
+    only_the_work_is_told(&warnings, wait_after(Duration::ZERO), work).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_request_that_waits_for_what_its_clerk_has_locked_is_told() {
     let pair = Pair::up().await;

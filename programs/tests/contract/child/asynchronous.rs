@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use lockservice::{
-    Clerk, CohortGuard, CohortMutex, GuardState, LockGuard, OnceGuard, OnceRequest, TicketGuard,
-    Token,
+    Clerk, CohortGuard, CohortMutex, GuardState, LockGuard, LockGuards, OnceGuard, OnceRequest,
+    TicketGuard, Token,
 };
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::mpsc;
@@ -155,6 +155,10 @@ async fn attempt(way: &str, it: Attempt) -> Outcome {
         "guard" => guard(it).await,
         "with-guard" => with_guard(it).await,
         "with-guard-blocking" => with_guard_blocking(it).await,
+        "held" => held(it).await,
+        "held-all" => held_all(it).await,
+        "held-mutex" => held_mutex(it).await,
+        "held-once" => held_once(it).await,
         "mutex" => hold_mutex(mutex(&it).lock().await?, it).await,
         "mutex-with-guard" => mutex_with_guard(it).await,
         "mutex-passed" => passed_mutex(it).await,
@@ -275,6 +279,36 @@ async fn once(it: Attempt, remember: fn(OnceRequest) -> OnceRequest) -> Outcome 
         Ok(())
     };
     request.run(job).await?.ok_or_else(not_due)?
+}
+
+async fn held(it: Attempt) -> Outcome {
+    let request = limited!(at_most!(it.clerk.request(name())), it.limit);
+    let guard = request.acquire().await?;
+    let work = async |guard: &LockGuard| it.work(guard.token(), || guard.state()).await;
+    Ok(guard.with_guard(work).await?)
+}
+
+async fn held_all(it: Attempt) -> Outcome {
+    let request = limited!(at_most!(it.clerk.request_all(names())), it.limit);
+    let guards = request.acquire().await?;
+    let work = async |all: &LockGuards| it.work(all[0].token(), || all[0].state()).await;
+    Ok(guards.with_guards(work).await?)
+}
+
+async fn held_mutex(it: Attempt) -> Outcome {
+    let guard = mutex(&it).lock().await?;
+    let work = async |guard: &CohortGuard| it.work(guard.token(), || guard.state()).await;
+    Ok(guard.with_guard(work).await?)
+}
+
+async fn held_once(it: Attempt) -> Outcome {
+    let request = limited!(at_most!(it.clerk.once(name(), "key")), it.limit);
+    let guard = request.begin().await?.due().ok_or_else(not_due)?;
+    let job = async |job: &OnceGuard| {
+        it.work(job.token(), || job.state()).await;
+        Ok(())
+    };
+    guard.with_guard(job).await?
 }
 
 async fn once_on_thread(it: Attempt) -> Outcome {

@@ -35,8 +35,8 @@ impl<G> Once<G> {
 
 /// The lock of a job that is due. It derefs to the [`LockGuard`], for its token and its state.
 ///
-/// Call [`succeed`](Self::succeed) after the job has succeeded. Dropping or releasing the guard
-/// records nothing, so the next candidate runs the job.
+/// Run the job by [`with_guard`](Self::with_guard), or call [`succeed`](Self::succeed) after it has
+/// succeeded. Dropping or releasing the guard records nothing, so the next candidate runs the job.
 #[derive(Debug)]
 #[must_use = "a guard that is dropped releases its lock, and records no success"]
 pub struct OnceGuard {
@@ -50,6 +50,39 @@ impl OnceGuard {
     #[must_use]
     pub const fn period(&self) -> Option<u64> {
         self.record.period
+    }
+
+    /// Runs `job` under this guard, records a success if it returns `Ok`, and releases the lock.
+    /// The inner result is the job's.
+    ///
+    /// It is the second half of [`OnceRequest::with_guard`](super::OnceRequest::with_guard);
+    /// [`LockGuard::with_guard`] says when to use it.
+    ///
+    /// # Errors
+    ///
+    /// [`OnceError`] if the lock was lost, or the record was not confirmed. A loss drops the job at
+    /// its current await.
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime, and if `job` panics; then nothing is recorded.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, so is the job, and the lock is released in the background. If the
+    /// job has succeeded by then, that is still recorded.
+    pub async fn with_guard<T, E>(
+        self,
+        job: impl AsyncFnOnce(&Self) -> Result<T, E>,
+    ) -> Result<Result<T, E>, OnceError> {
+        self.move_to_current_task();
+        let output = tokio::select! {
+            biased;
+            reason = self.lost() => return Err(OnceError::Lost(reason)),
+            output = job(&self) => output,
+        };
+        self.finish(output.is_ok()).await?;
+        Ok(output)
     }
 
     /// Records the success, and then releases the lock.
