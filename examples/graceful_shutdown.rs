@@ -8,17 +8,18 @@
 //! ```
 
 use std::error::Error;
+use std::process::Stdio;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{env, io, thread};
 
 use lockservice::clerk::OnceGuard;
 use lockservice::{Clerk, ClerkBuilder, Once};
-use tokio::process::Command;
+use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::{Receiver, channel};
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> Result<(), Box<dyn Error>> {
+pub(crate) async fn main() -> Result<(), Box<dyn Error>> {
     let clerk = ClerkBuilder::from_env()?.connect_lazily()?;
     serve(clerk, ticks()).await
 }
@@ -38,13 +39,11 @@ async fn serve(clerk: Clerk, mut ticks: Receiver<SystemTime>) -> Result<(), Box<
             None => break,
             Some(Err(error)) => eprintln!("not run: {error}"),
             Some(Ok(Once::Done)) => {}
-            Some(Ok(Once::Due(job))) => {
-                tokio::select! {
-                    result = report(&job) => result?,
-                    _ = job.lost() => continue,
-                }
-                job.succeed().await?;
-            }
+            Some(Ok(Once::Due(job))) => match job.with_guard(report).await {
+                Ok(Ok(())) => {}
+                Ok(Err(error)) => eprintln!("failed: {error}"),
+                Err(error) => eprintln!("not recorded: {error}"),
+            },
         }
     }
     clerk.close().await;
@@ -64,12 +63,23 @@ fn ticks() -> Receiver<SystemTime> {
 
 async fn report(job: &OnceGuard) -> Result<(), Box<dyn Error>> {
     let script = env::args().nth(1).ok_or("expected a shell command")?;
+    let watchdog = start_watchdog()?;
+    let group = watchdog.id().ok_or("the watchdog has ended")?;
     let mut shell = Command::new("sh");
-    shell.args(["-c", &script, "report"]).kill_on_drop(true);
+    shell.process_group(group.try_into()?).stdin(Stdio::null());
+    shell.args(["-c", &script, "report"]);
     shell.args(job.period().map(|period| period.to_string()));
     let status = shell.status().await?;
     if !status.success() {
         return Err(format!("the job has failed with {status}").into());
     }
     Ok(())
+}
+
+/// Starts a process group, whose leader kills it when the returned child is dropped or this process
+/// dies: both close the leader's input. `kill_on_drop` would end a shell, but not its commands.
+fn start_watchdog() -> io::Result<Child> {
+    let mut shell = Command::new("sh");
+    shell.args(["-c", "read -r line; kill -KILL 0"]);
+    shell.process_group(0).stdin(Stdio::piped()).spawn()
 }

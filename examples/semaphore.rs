@@ -8,8 +8,8 @@ use std::error::Error;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use lockservice::Clerk;
 use lockservice::testkit::{Pair, PairOptions};
+use lockservice::{Clerk, LockGuard};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -36,18 +36,17 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
 /// Uses the database once, when it gets a permit. All workers name the same number of permits.
 async fn worker(number: u32, clerk: Clerk) -> Result<(), Box<dyn Error + Send + Sync>> {
     let permit = clerk.request("pool/db").permits(PERMITS).acquire().await?;
+    let work = async |_: &LockGuard| use_database(number).await;
+    Ok(permit.with_guard(work).await?)
+}
+
+async fn use_database(number: u32) {
     let in_use = IN_USE.fetch_add(1, Ordering::Relaxed) + 1;
     println!("worker {number} has a permit, {in_use} in use");
     assert!(
         in_use <= PERMITS,
         "more hold the lock than each was promised"
     );
-
-    tokio::select! {
-        () = sleep(Duration::from_millis(50)) => {} // The sleep stands for the work.
-        reason = permit.lost() => println!("worker {number} stops: {reason}"),
-    }
+    sleep(Duration::from_millis(50)).await; // The sleep stands for the work.
     IN_USE.fetch_sub(1, Ordering::Relaxed);
-    permit.release().await?;
-    Ok(())
 }

@@ -31,10 +31,10 @@ async fn worker(name: &str, servers: &Servers) -> Result<(), Box<dyn Error>> {
     while left > 0 {
         let guard = clerk.acquire("warehouse").await?; // The worker waits here for its turn.
         println!("{name}: holds the lock with token {}", guard.token());
-        tokio::select! {
-            () = work(name, &guard, &mut left) => guard.release().await?,
+        let turn = guard.with_guard(async |guard| work(name, guard, &mut left).await);
+        if let Err(error) = turn.await {
             // Another session may hold the lock now. The item in progress was dropped.
-            reason = guard.lost() => println!("{name}: stops: {reason}"),
+            println!("{name}: stops: {error}");
         }
     }
     clerk.close().await;

@@ -55,6 +55,28 @@ def test_the_handler(rival: Client) -> None:
     book.assert_awaited_once()
 
 
+def test_the_work_of_a_cancelled_handler_ends_under_its_lock_before_the_shutdown(
+    rival: Client,
+) -> None:
+    async def main() -> list[bool]:
+        begun = asyncio.Event()
+        was_locked = []
+
+        async def book(account: int, token: int) -> None:
+            begun.set()
+            await asyncio.wait([handler])
+            was_locked.append((await asyncio.to_thread(rival.show, f"account/{account}")).locked)
+
+        example = run_example("HTTPException", book=book)
+        async with example["app"].router.lifespan_context(example["app"]):
+            handler = asyncio.create_task(example["settle"](12))
+            await begun.wait()
+            handler.cancel()
+        return was_locked
+
+    assert asyncio.run(main()) == [True]
+
+
 async def post(app: Any, path: str) -> int:
     transport = httpx.ASGITransport(app, raise_app_exceptions=False)
     async with httpx.AsyncClient(transport=transport, base_url="http://test") as http:

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use lockservice::config::LEASE;
 use lockservice::testkit::Uplink;
-use lockservice::{Clerk, Once};
+use lockservice::{Clerk, Once, OnceGuard};
 use tokio::signal::unix::SignalKind;
 use tokio::sync::mpsc::{Receiver, channel};
 use tokio::time::sleep;
@@ -33,44 +33,58 @@ async fn reports(clerk: Clerk) -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-async fn serve(clerk: Clerk, mut ticks: Receiver<SystemTime>) -> Result<(), Box<dyn Error>> {
-    let mut sigterm = signal(SignalKind::terminate())?;
-    let hourly = clerk.once_per("reports/hourly", Duration::from_hours(1));
-    let hourly = hourly.timeout(Duration::from_mins(50));
-    loop {
-        let wait = async { Some(hourly.clone().at(ticks.recv().await?).begin().await) };
-        let begun = tokio::select! {
-            biased;
-            _ = sigterm.recv() => None, // also a signal that came during the last run
-            begun = wait => begun,
-        };
-        match begun {
-            None => break,
-            Some(Err(error)) => eprintln!("not run: {error}"),
-            Some(Ok(Once::Done)) => {}
-            Some(Ok(Once::Due(job))) => {
-                tokio::select! {
-                    result = report(&job) => result?,
-                    _ = job.lost() => continue,
-                }
-                job.succeed().await?;
+mod shutdown {
+    use super::*;
+
+    async fn serve(clerk: Clerk, mut ticks: Receiver<SystemTime>) -> Result<(), Box<dyn Error>> {
+        let mut sigterm = signal(SignalKind::terminate())?;
+        let hourly = clerk.once_per("reports/hourly", Duration::from_hours(1));
+        let hourly = hourly.timeout(Duration::from_mins(50));
+        loop {
+            let wait = async { Some(hourly.clone().at(ticks.recv().await?).begin().await) };
+            let begun = tokio::select! {
+                biased;
+                _ = sigterm.recv() => None, // also a signal that came during the last run
+                begun = wait => begun,
+            };
+            match begun {
+                None => break,
+                Some(Err(error)) => eprintln!("not run: {error}"),
+                Some(Ok(Once::Done)) => {}
+                Some(Ok(Once::Due(job))) => match job.with_guard(report).await {
+                    Ok(Ok(())) => {}
+                    Ok(Err(error)) => eprintln!("failed: {error}"),
+                    Err(error) => eprintln!("not recorded: {error}"),
+                },
             }
         }
+        clerk.close().await;
+        Ok(())
     }
-    clerk.close().await;
-    Ok(())
-}
 
-/// A signal that never comes. A real handler would keep SIGTERM from ending the tests.
-#[expect(clippy::unnecessary_wraps, reason = "it stands for Tokio's function")]
-fn signal(_: SignalKind) -> io::Result<Receiver<()>> {
-    let (sender, signals) = channel(1);
-    tokio::spawn(async move { sender.closed().await });
-    Ok(signals)
+    /// A signal that never comes. A real handler would keep SIGTERM from ending the tests.
+    #[expect(clippy::unnecessary_wraps, reason = "it stands for Tokio's function")]
+    fn signal(_: SignalKind) -> io::Result<Receiver<()>> {
+        let (sender, signals) = channel(1);
+        tokio::spawn(async move { sender.closed().await });
+        Ok(signals)
+    }
+
+    async fn report(job: &OnceGuard) -> io::Result<()> {
+        super::report(job.period()).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_recipe_records_its_job() {
+        let (scheduler, ticks) = channel(1);
+        scheduler.try_send(SystemTime::now()).expect("room");
+        drop(scheduler);
+        assert_eq!(records_of(async |clerk| serve(clerk, ticks).await).await, 1);
+    }
 }
 
 /// Ends in an outage. That is shorter than the lease, because the server keeps running.
-async fn report<T>(_: T) -> io::Result<()> {
+async fn report(_: Option<u64>) -> io::Result<()> {
     sleep(LEASE).await;
     cut_for(UPLINK.get(), LEASE / 2);
     Ok(())
@@ -98,12 +112,8 @@ async fn records_of(recipe: impl AsyncFnOnce(Clerk) -> Result<(), Box<dyn Error>
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_recipe_records_its_jobs() {
+async fn the_recipe_records_its_jobs() {
     assert_eq!(records_of(reports).await, 2);
-    let (scheduler, ticks) = channel(1);
-    scheduler.try_send(SystemTime::now()).expect("room");
-    drop(scheduler);
-    assert_eq!(records_of(async |clerk| serve(clerk, ticks).await).await, 1);
 }
 
 #[test]
@@ -112,7 +122,9 @@ fn the_recipes_are_those_of_the_manual() {
     let functions = functions.filter_map(|it| Some(it.split_once("\n}\n")?.0));
     let jobs: Vec<_> = functions.filter(|it| it.contains("clerk.once")).collect();
     assert_eq!(jobs.len(), 2);
+    let source = include_str!("job_recipes.rs");
     for job in jobs {
-        assert!(include_str!("job_recipes.rs").contains(job), "{job}");
+        let indented = job.replace('\n', "\n    ");
+        assert!(source.contains(job) || source.contains(&indented), "{job}");
     }
 }

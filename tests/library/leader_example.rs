@@ -188,6 +188,8 @@ impl Service {
 }
 
 mod manual {
+    use std::cell::Cell;
+    use std::sync::Arc;
     use std::time::Duration;
 
     use lockservice::{AcquireError, Clerk, Token};
@@ -206,10 +208,11 @@ mod manual {
         loop {
             let request = clerk.request("db/leader").value("db-1.example:7000");
             match request.campaign().await {
-                Ok(guard) => tokio::select! {
-                    () = lead(guard.token()) => eprintln!("resigning"),
-                    reason = guard.lost() => eprintln!("deposed: {reason}"),
-                },
+                Ok(guard) => {
+                    let mut term = JoinSet::new();
+                    term.spawn(guard.with_guard(async |guard| lead(guard.token()).await));
+                    eprintln!("no longer leading: {:?}", term.join_next().await);
+                }
                 Err(AcquireError::Closed) => return,
                 Err(error) => eprintln!("cannot campaign: {error}"),
             }
@@ -217,8 +220,21 @@ mod manual {
         }
     }
 
+    thread_local! {
+        /// Whether each term ends in a panic. A test's tasks all run on its own thread.
+        static PANICS: Cell<bool> = const { Cell::new(false) };
+        /// Each call of `lead` has a clone until it ends.
+        static LEADERS: Arc<()> = Arc::new(());
+    }
+
     async fn lead(_: Token) {
+        let _leader = LEADERS.with(Arc::clone);
         sleep(TERM).await;
+        assert!(!PANICS.get(), "the test has ordered this panic");
+    }
+
+    fn leaders() -> usize {
+        LEADERS.with(Arc::strong_count) - 1
     }
 
     async fn term_after(server: &Alone, time: Duration) -> Token {
@@ -269,6 +285,33 @@ mod manual {
         assert!(term_after(&server, TERM).await > first);
         clerk.close().await;
         assert!(matches!(timeout(TIMEOUT, task).await, Ok(Ok(()))));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_candidate_leads_again_after_a_panic() {
+        let server = Alone::start().await;
+        PANICS.set(true);
+        tokio::spawn(candidate(server.clerk().await));
+        let first = term_after(&server, TIMEOUT).await;
+        assert!(term_after(&server, TERM).await > first);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_term_ends_with_a_break_and_with_its_candidate() {
+        let server = Alone::start().await;
+        let operator = server.clerk().await;
+        let task = tokio::spawn(candidate(server.clerk().await));
+        let first = term_after(&server, TIMEOUT).await;
+        let broken = operator.break_lock("db/leader", first, "a test").await;
+        assert!(broken.is_ok());
+        assert!(term_after(&server, TIMEOUT).await > first);
+        assert_eq!(leaders(), 1);
+
+        task.abort();
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(leaders(), 0);
+        let tried = operator.try_acquire("db/leader").await;
+        assert!(tried.expect("an answer").is_acquired());
     }
 
     #[test]

@@ -26,6 +26,8 @@ mod read_index;
 mod recording;
 mod round_trips;
 mod short_calls;
+#[cfg(unix)]
+mod shutdown_example;
 mod slow_commits;
 mod tarpc_facts;
 mod threads;
@@ -34,3 +36,4 @@ mod transports;
 mod unadvertised;
 mod unplug;
 mod withdrawal;
+mod work_recipes;

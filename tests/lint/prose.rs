@@ -293,6 +293,32 @@ fn the_axum_handler_of_the_manual_is_that_of_the_example() {
     assert!(include_str!("../../examples/axum/src/main.rs").contains(handler));
 }
 
+/// Without that order, the work takes another step half of the time after a pause of its process.
+#[test]
+fn each_select_that_users_copy_polls_the_loss_first() {
+    let mut paths = Vec::new();
+    for place in ["README.md", "docs", "examples", "src"] {
+        collect(Path::new(place), &mut paths);
+    }
+    paths.retain(|it| has_extension(it, "md") || has_extension(it, "rs"));
+    for path in paths {
+        let text = fs::read_to_string(&path).expect("text");
+        let is_source = path.starts_with("src");
+        let lines = text.lines().map(str::trim);
+        let lines = lines.filter(|it| !is_source || it.starts_with("//"));
+        let lines: Vec<_> = lines.collect();
+        for pair in lines.windows(2) {
+            let is_branch = pair[1].contains(".lost() =>");
+            assert!(
+                !is_branch || pair[0].ends_with("biased;"),
+                "{}: {}",
+                path.display(),
+                pair[1]
+            );
+        }
+    }
+}
+
 #[test]
 fn the_readme_quotes_the_trait_as_it_is() {
     let readme = include_str!("../../README.md");
