@@ -6,6 +6,10 @@
 //! ```text
 //! date +%s | cargo run --locked --example graceful_shutdown 'sleep 10; echo "reported $1"'
 //! ```
+//!
+//! The job runs in a process group of its own, which is killed when the job ends or loses its lock.
+//! So it cannot read the terminal, and a command that leaves the group, as `timeout` does, runs on.
+//! `lockc run` handles both.
 
 use std::error::Error;
 use std::process::Stdio;
@@ -61,7 +65,7 @@ fn ticks() -> Receiver<SystemTime> {
     ticks
 }
 
-async fn report(job: &OnceGuard) -> Result<(), Box<dyn Error>> {
+async fn report(job: &OnceGuard) -> Result<(), Box<dyn Error + Send + Sync>> {
     let script = env::args().nth(1).ok_or("expected a shell command")?;
     let watchdog = start_watchdog()?;
     let group = watchdog.id().ok_or("the watchdog has ended")?;

@@ -34,8 +34,8 @@
 //!
 //! Both engines keep these promises through failovers:
 //!
-//! - An acknowledged operation survives the loss of a server. It is on the disks of a majority of a
-//!   cluster, or in the memory of both servers of a whole pair.
+//! - An acknowledged operation is on the disks of a majority of a cluster, or in the memory of each
+//!   server of a pair that is up and in sync. No failover undoes it.
 //! - Each operation executes at most once. Retries return the original result, also when it is
 //!   `false`.
 //! - Operations are linearizable: each takes effect at one moment between its call and its return.
@@ -47,7 +47,8 @@
 //!   to another, also when no server answers. Of a [broken](Clerk::break_lock) lock it learns only
 //!   afterwards.
 //! - A server that hung and wakes never answers from its old state.
-//! - A lost server that is started again rejoins by itself while clients continue.
+//! - A lost server that is started again rejoins by itself while clients continue. A member of a
+//!   cluster needs its data for that.
 //!
 //! A cluster also keeps them through network partitions, and when all its servers restart.
 //!
