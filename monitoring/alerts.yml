@@ -14,14 +14,22 @@ groups:
             pair its locks.
 
       # A leader or primary is not in sync while another server is missing: name that one instead.
+      # A missing link counts only if the leader finds its far end in sync, so that a dead member
+      # raises one alert.
       - alert: LockdNotWhole
         expr: |
           lockd_peer_in_sync == 0
           or (lockd_in_sync == 0 unless on (job, instance) lockd_peer_in_sync == 0)
+          or label_replace(
+            lockd_peer_reachable == 0 and on (job, peer) lockd_peer_in_sync == 1,
+            "link", "missing", "", ""
+          )
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: "{{ or $labels.address $labels.instance }} is down or not in sync"
+          summary: >-
+            {{ if $labels.link }}{{ $labels.instance }} cannot connect to {{ $labels.address }}
+            {{- else }}{{ or $labels.address $labels.instance }} is down or not in sync{{ end }}
           description: >-
             The next failure can stop the service, and cost a pair its locks. `lockc status` says
             what is wrong.

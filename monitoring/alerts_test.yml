@@ -94,6 +94,8 @@ tests:
       - { series: 'lockd_in_sync{job="lockd", instance="a"}', values: "0x10" }
       - { series: 'lockd_peer_in_sync{job="lockd", instance="a", peer="2", address="b:5100"}', values: "1x10" }
       - { series: 'lockd_peer_in_sync{job="lockd", instance="a", peer="3", address="c:5100"}', values: "0x10" }
+      - { series: 'lockd_peer_reachable{job="lockd", instance="a", peer="3", address="c:5100"}', values: "0x10" }
+      - { series: 'lockd_peer_reachable{job="lockd", instance="b", peer="3", address="c:5100"}', values: "0x10" }
     alert_rule_test:
       - alertname: LockdNotWhole
         eval_time: 5m
@@ -101,6 +103,24 @@ tests:
           - exp_labels: { severity: critical, job: lockd, instance: a, peer: "3", address: "c:5100" }
             exp_annotations:
               summary: c:5100 is down or not in sync
+              description: >-
+                The next failure can stop the service, and cost a pair its locks. `lockc status`
+                says what is wrong.
+
+  - name: a missing link between two followers is named
+    interval: 1m
+    input_series:
+      - { series: 'lockd_peer_in_sync{job="lockd", instance="a", peer="2", address="b:5100"}', values: "1x10" }
+      - { series: 'lockd_peer_in_sync{job="lockd", instance="a", peer="3", address="c:5100"}', values: "1x10" }
+      - { series: 'lockd_peer_reachable{job="lockd", instance="b", peer="3", address="c:5100"}', values: "0x10" }
+      - { series: 'lockd_peer_reachable{job="lockd", instance="c", peer="2", address="b:5100"}', values: "1x10" }
+    alert_rule_test:
+      - alertname: LockdNotWhole
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: lockd, instance: b, peer: "3", address: "c:5100", link: missing }
+            exp_annotations:
+              summary: b cannot connect to c:5100
               description: >-
                 The next failure can stop the service, and cost a pair its locks. `lockc status`
                 says what is wrong.

@@ -105,6 +105,9 @@ struct Known {
     stopping: bool,
     #[serde(skip)]
     token_lead: Option<TokenLead>,
+    /// The other members, as this one sees them.
+    #[serde(skip)]
+    peers: Vec<PeerStatus>,
     /// Why it cannot pair with the other server.
     #[serde(skip_serializing_if = "Option::is_none")]
     obstacle: Option<String>,
@@ -228,7 +231,7 @@ impl ClusterStatus {
         self.servers.iter().any(|server| server.reachable)
     }
 
-    /// Whether every server is there, and in sync.
+    /// Whether every server is there, in sync, and connected to the others.
     pub(crate) const fn is_whole(&self) -> bool {
         self.whole
     }
@@ -417,6 +420,7 @@ impl Known {
             isolation_addresses: status.isolation_addresses.clone(),
             stopping: status.stopping,
             token_lead: token_lead.map(|(highest, ahead)| TokenLead { highest, ahead }),
+            peers: status.peers.clone(),
             obstacle: status.obstacle.map(|obstacle| obstacle.to_string()),
             reason: status.reason.clone(),
             connection_limit_reached: status.connection_limit_reached,

@@ -164,7 +164,8 @@ pub fn mix(reports: &[ServerReport]) -> Option<MixedClusters> {
 }
 
 /// Whether the cluster survives the loss of any one server: one leads, all others follow it in the
-/// same view or term, and each is in sync. Where a majority must be left, that takes three.
+/// same view or term, and each is in sync. Where a majority must be left, that takes three, each of
+/// which can connect to all others.
 ///
 /// A cluster of one survives no loss, but lacks nothing either: it is whole while its member leads.
 #[must_use]
@@ -188,10 +189,12 @@ pub fn is_whole(reports: &[ServerReport]) -> bool {
         Some(_) => 2,
         None => 1,
     };
+    let mut links = servers.iter().flatten().flat_map(|server| &server.peers);
     others.len() >= least
         && stands(first) != (None, None)
         && others.iter().all(is_one)
         && servers.iter().flatten().all(|server| server.in_sync)
+        && links.all(|peer| peer.is_reachable)
         && count([RoleName::Primary, RoleName::Leader]) == 1
         && count([RoleName::Backup, RoleName::Follower]) == others.len()
         && mix(reports).is_none()

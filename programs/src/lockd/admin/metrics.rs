@@ -284,6 +284,21 @@ fn member(output: &mut Output<'_, '_>) -> fmt::Result {
         "When the newest snapshot was written.",
         |status| Some(since_1970() - status.member?.snapshot_age?.as_secs_f64()),
     )?;
+    output.gauges(
+        "lockd_peer_reachable",
+        "Whether the member's own connection to each other member works.",
+        |server| {
+            let peers = server.status.iter().flat_map(|status| &status.peers);
+            let samples = peers.map(|peer| {
+                let labels = vec![
+                    ("peer", peer.member.to_string()),
+                    ("address", peer.address.clone()),
+                ];
+                (labels, yes(peer.is_reachable))
+            });
+            samples.collect()
+        },
+    )?;
     output.gauge("lockd_members", "The members of the cluster.", |status| {
         Some(status.member?.members as f64)
     })

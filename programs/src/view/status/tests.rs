@@ -341,6 +341,58 @@ fn a_client_that_reaches_only_the_leader_is_told_what_the_leader_sees() {
     );
 }
 
+/// A cluster of the members 1 to `count`, in which 1 leads, and none of `cuts` connects.
+fn cluster(count: u32, cuts: &[(u32, u32)]) -> Vec<ServerReport> {
+    let member_report = |(server, id): (ServerId, u32)| {
+        let role = [RoleName::Follower, RoleName::Leader][usize::from(id == 1)];
+        let mut status = status(server, role);
+        status.member.insert(member(id, 1)).members = count.into();
+        let peers = (1..=count).filter(|peer| *peer != id).map(|peer| {
+            let problem = cuts
+                .contains(&(id, peer))
+                .then_some("is unreachable: \u{1b}");
+            json!({
+                "member": peer, "address": format!("member-{peer}:5100"),
+                "is_reachable": problem.is_none(), "problem": problem,
+            })
+        });
+        status.peers = serde_json::from_value(peers.collect()).expect("peers");
+        report(server, Ok(status))
+    };
+    let servers = (0..).map_while(|place| ServerId::at(place).ok());
+    servers.zip(1..=count).map(member_report).collect()
+}
+
+/// The sentences before the verdict.
+fn problems(reports: &[ServerReport]) -> Vec<String> {
+    let mut sentences = ClusterStatus::new(reports).sentences();
+    let verdict = sentences.pop().expect("a verdict");
+    assert!(verdict.contains("NOT whole"), "{verdict}");
+    sentences
+}
+
+#[test]
+fn a_missing_link_is_named_with_both_ends() {
+    assert!(ClusterStatus::new(&cluster(3, &[])).is_whole());
+    assert_eq!(
+        problems(&cluster(3, &[(2, 3)])),
+        ["B cannot connect to C: from there, it is unreachable: \\u{1b}"]
+    );
+    assert_eq!(
+        problems(&cluster(5, &[(2, 5)])[..3]),
+        ["B cannot connect to 00000005 at member-5:5100: from there, it is unreachable: \\u{1b}"]
+    );
+}
+
+#[test]
+fn a_member_that_is_down_is_named_once() {
+    let mut reports = cluster(5, &[(1, 5), (2, 5), (3, 5), (4, 5)]);
+    assert_eq!(problems(&reports[..4]).len(), 1);
+    reports[4].address = Addr::Tcp("member-5:5100".to_owned());
+    reports[4].status = Err(AttemptError::NoAnswer);
+    assert_eq!(problems(&reports), ["E is unreachable: no answer"]);
+}
+
 #[test]
 fn a_wiped_server_is_no_reason_to_initialize_while_others_are_down() {
     let mut reports = half();

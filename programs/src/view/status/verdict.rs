@@ -3,7 +3,7 @@
 use super::{ClusterStatus, ServerLine, is_refused};
 use crate::escape::escaped;
 use lockservice::clerk::{AttemptError, DialError, Rejection};
-use lockservice::service::{RoleName, ServerStatus};
+use lockservice::service::{PeerStatus, RoleName, ServerStatus};
 
 /// Whether one of the servers that have replied executes requests, or relays them to one that has
 /// not replied: a client may know or reach only some.
@@ -77,6 +77,7 @@ impl ClusterStatus {
         let complaints = self.servers.iter().map(|server| self.complaint(server));
         let mut lines: Vec<_> = complaints.flatten().collect();
         lines.extend(self.unlisted_complaints());
+        lines.extend(self.servers.iter().flat_map(|it| self.missing_links(it)));
         lines.extend(self.servers.iter().filter_map(ServerLine::expiry));
         lines.extend(self.servers.iter().filter_map(ServerLine::timing_warning));
         lines.extend(
@@ -254,6 +255,33 @@ impl ClusterStatus {
             let is_listed = self.servers.iter().any(|it| it.id() == Some(&id));
             (!is_listed).then(|| format!("According to the leader, {id} at {address} {problem}"))
         })
+    }
+
+    /// Names the members to which `from` cannot connect, although nothing else is wrong with them.
+    fn missing_links(&self, from: &ServerLine) -> impl Iterator<Item = String> {
+        let peers = from.state.iter().flat_map(|it| &it.peers);
+        peers.filter(|it| !it.is_reachable).filter_map(|peer| {
+            let to = self.name_if_healthy(peer)?;
+            let problem = escaped(peer.problem.as_ref()?);
+            let from = &from.server;
+            Some(format!(
+                "{from} cannot connect to {to}: from there, it {problem}"
+            ))
+        })
+    }
+
+    /// Returns the name of a member, unless another sentence is about it, or nothing is known.
+    fn name_if_healthy(&self, peer: &PeerStatus) -> Option<String> {
+        let id = peer.member.to_string();
+        if let Some(listed) = self.servers.iter().find(|it| it.id() == Some(&id)) {
+            return self
+                .complaint(listed)
+                .is_none()
+                .then(|| listed.server.clone());
+        }
+        let mut followers = self.followers.iter();
+        let is_in_sync = followers.any(|it| it.member == peer.member && it.problem.is_none());
+        is_in_sync.then(|| format!("{id} at {}", escaped(&peer.address)))
     }
 
     /// Describes what is wrong with a server.

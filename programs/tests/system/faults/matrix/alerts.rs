@@ -29,7 +29,10 @@ const RULES: [(&str, &str); 5] = [
     (
         "LockdNotWhole",
         "| lockd_peer_in_sync == 0 \
-         or (lockd_in_sync == 0 unless on (job, instance) lockd_peer_in_sync == 0)",
+         or (lockd_in_sync == 0 unless on (job, instance) lockd_peer_in_sync == 0) \
+         or label_replace( \
+         lockd_peer_reachable == 0 and on (job, peer) lockd_peer_in_sync == 1, \
+         \"link\", \"missing\", \"\", \"\" )",
     ),
     (
         "LockdTwoPrimaries",
@@ -44,10 +47,11 @@ const RULES: [(&str, &str); 5] = [
 ];
 
 /// The metrics that those rules read, beside `up`.
-const METRICS: [&str; 5] = [
+const METRICS: [&str; 6] = [
     "lockd_answers",
     "lockd_in_sync",
     "lockd_peer_in_sync",
+    "lockd_peer_reachable",
     "lockd_role",
     "lockd_disk_stalled",
 ];
@@ -57,6 +61,13 @@ struct Sample {
     name: String,
     labels: String,
     is_one: bool,
+}
+
+impl Sample {
+    fn label(&self, name: &str) -> &str {
+        let (_, rest) = self.labels.split_once(&format!("{name}=\"")).expect(name);
+        rest.split('"').next().expect("a value")
+    }
 }
 
 /// The samples of all servers. Their addresses are their instances.
@@ -101,8 +112,14 @@ impl Scrape {
         }
         let missed = || self.select("lockd_peer_in_sync", false);
         for peer in missed() {
-            let (_, rest) = peer.labels.split_once("address=\"").expect("the label");
-            fire("LockdNotWhole", rest.split('"').next().expect("a value"));
+            fire("LockdNotWhole", peer.label("address"));
+        }
+        for link in self.select("lockd_peer_reachable", false) {
+            let mut in_sync = self.select("lockd_peer_in_sync", true);
+            if in_sync.any(|it| it.label("peer") == link.label("peer")) {
+                let ends = format!("{} to {}", link.instance, link.label("address"));
+                fire("LockdNotWhole", &ends);
+            }
         }
         for server in self.select("lockd_in_sync", false) {
             if missed().all(|peer| peer.instance != server.instance) {

@@ -151,6 +151,18 @@ rows! {
     the_leader_is_lost: "the leader is lost", Cluster,
         async |site| site.kill(Leader), LEADER_DOWN,
         Site::heal, LEADER_BACK;
+
+    a_follower_cannot_connect_to_the_other:
+        "a follower cannot connect to another", ClusterWithProxies,
+        async |site| site.path_between(Follower, Third).cut(),
+        Told {
+            details: &[" cannot connect to ", "from there, it is unreachable"],
+            blamed: &[],
+            alerts: &["LockdNotWhole {F} to {T}"],
+            logs: &[(Follower, "WARN* at {T} is unreachable")],
+            ..FOLLOWER_DOWN
+        },
+        Site::heal, &[(Follower, "at {T} is back")];
 }
 
 rows! {

@@ -234,6 +234,11 @@ impl Site {
         self.testbed.addresses[number] = format!("unix:{}", SOCKETS[3 + number]);
     }
 
+    /// The proxy on the path of the connections that `from` dials.
+    pub(super) fn path_between(&self, from: Who, to: Who) -> &Proxy {
+        &self.proxies[&(self.number(from), self.number(to))]
+    }
+
     /// The proxies on the paths to a server.
     pub(super) fn paths_to(&self, who: Who) -> impl Iterator<Item = &Proxy> {
         let paths = self.proxies.iter();
