@@ -56,7 +56,8 @@
 //!
 //! - **A lease does not stop a process**, with either engine. A holder that pauses for longer than
 //!   its lease may write late; a fencing token lets the resource refuse that write ([`fencing`]).
-//! - A cluster serves only while a majority of its servers is connected.
+//! - A cluster serves while a majority of its members can each connect to the others of that
+//!   majority.
 //! - Without certificates there is no authentication and no encryption: anyone who reaches the port
 //!   can lock and unlock. See [the features](#features) for TLS.
 //!

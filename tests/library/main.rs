@@ -17,6 +17,7 @@ mod job_recipes;
 mod leader_example;
 mod majority;
 mod memory_kit;
+mod missing_links;
 mod mutex;
 mod names;
 mod overload;

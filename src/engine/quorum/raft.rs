@@ -399,6 +399,9 @@ impl Consensus {
     /// openraft's installation would truncate back to the commit index, which after a restart is
     /// only that of this member's own snapshot. A crash before the new snapshot is published would
     /// then lose committed entries.
+    ///
+    /// The entries that remain can have a later term than the snapshot. The installation's purge of
+    /// them is right, but trips a debug assertion of openraft, in `LogIdList::purge`.
     async fn truncate_conflict(&self, leader: Vote, last: Position) -> Result<(), Unanswered> {
         let answer = self.raft.append_entries(AppendEntriesRequest {
             vote: leader.into(),
