@@ -92,11 +92,19 @@ async fn a_leader_stays_if_no_follower_can_dial() {
     assert_eq!(guard.state(), GuardState::Held);
 }
 
+/// A handover to one of those members would fail, and leave no leader for an election timeout.
 #[tokio::test(start_paused = true)]
 async fn a_majority_that_cannot_dial_at_all_gets_no_leadership() {
     let (cluster, members) = start(5).await;
-    let guard = cluster.clerk().await.acquire("x").await.expect("granted");
     block(&cluster, &members[2..], &members);
-    sleep(WATCHED).await;
-    assert_ne!(guard.state(), GuardState::Lost);
+    let begun = Instant::now();
+    let mut led_at = begun;
+    while begun.elapsed() < 3 * SETTLED {
+        let mut reports = cluster.reports().await.into_iter();
+        if reports.any(|it| it.status.is_ok_and(|it| it.role.leads())) {
+            led_at = Instant::now();
+        }
+        assert!(led_at.elapsed() < Duration::from_millis(500));
+        sleep(Duration::from_millis(100)).await;
+    }
 }
