@@ -53,7 +53,7 @@ pub(crate) use io::{
 use self::backup::{Backup, MinimumStream, Starting};
 use self::connectivity::Connectivity;
 use self::failure_detector::FailureDetector;
-use self::inference::Isolation;
+use self::inference::Inference;
 use self::primary::{Primary, ReplicationMode};
 use self::relay_table::{RelayEnd, RelayTable};
 use self::replication_queue::ReplicationQueue;
@@ -87,7 +87,7 @@ pub(crate) struct Core<T> {
     solo: Option<SoloRecord>,
     /// Exists from a failover for silence without an isolation address, until a check has passed or
     /// the peer is found.
-    isolation: Option<Isolation<T>>,
+    inference: Option<Inference<T>>,
     /// What the peer has last reported to have served alone.
     peer_served: Option<Served>,
     /// The server was asked to stop.
@@ -130,7 +130,7 @@ impl<T> Core<T> {
             minimum_stream: MinimumStream::new(),
             relays: RelayTable::new(),
             solo: None,
-            isolation: None,
+            inference: None,
             peer_served: None,
             retiring: false,
             peer_due: None,
@@ -292,7 +292,7 @@ impl<T> Core<T> {
             "a lost state is reported only until the server has a new state"
         );
         debug_assert!(
-            self.isolation.is_none()
+            self.inference.is_none()
                 || self.solo.is_some() && self.machine().is_some() && !self.has_stream(),
             "only a standalone primary that has not found its peer may be isolated"
         );

@@ -38,7 +38,7 @@ use crate::types::Token;
 
 /// The state of a standalone primary that may be cut off from its clients too.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Isolation<T> {
+pub(super) struct Inference<T> {
     failed_over: Now,
     /// The best contact before the failover. A probe has had the time to find the peer since.
     contact: Option<Contact>,
@@ -46,7 +46,7 @@ pub(super) struct Isolation<T> {
     replicated: Token,
     /// Whether the peer's host has accepted a connection since the peer fell silent.
     has_reached_host: bool,
-    /// The check that ends the isolation.
+    /// The check that ends the suspicion.
     check: Option<Check<T>>,
     /// A short lease has no time for that check, which can be long.
     renewals: Option<Check<T>>,
@@ -64,7 +64,7 @@ enum Admission {
     HoldRenewal,
 }
 
-impl<T> Isolation<T> {
+impl<T> Inference<T> {
     /// When the next of the checks in progress ends.
     pub(super) fn check_ends(&self) -> Option<Now> {
         let checks = self.check.iter().chain(&self.renewals);
@@ -116,11 +116,11 @@ impl<T> Core<T> {
         }
         self.note_contact(now, Contact::PeerHost);
         // The network is back, so a busy peer gets more time to answer.
-        if let Some(isolation) = &mut self.isolation
-            && let Some(check) = &mut isolation.check
-            && !isolation.has_reached_host
+        if let Some(inference) = &mut self.inference
+            && let Some(check) = &mut inference.check
+            && !inference.has_reached_host
         {
-            isolation.has_reached_host = true;
+            inference.has_reached_host = true;
             check.ends = check.ends.max(now.after(self.detector.check_time()));
         }
     }
@@ -137,7 +137,7 @@ impl<T> Core<T> {
             return;
         }
         let contact = self.detector.contact();
-        self.isolation = Some(Isolation {
+        self.inference = Some(Inference {
             failed_over: now,
             contact,
             replicated: self.replicated_token(),
@@ -150,22 +150,22 @@ impl<T> Core<T> {
     /// Whether this server has had no contact before its failover, and has passed no check since.
     #[cfg(test)]
     pub(super) fn is_unreached(&self) -> bool {
-        let isolation = self.isolation.as_ref();
-        isolation.is_some_and(|it| it.contact.is_none())
+        let inference = self.inference.as_ref();
+        inference.is_some_and(|it| it.contact.is_none())
     }
 
     /// Whether a request that was in flight at the failover is served.
     fn serves_in_flight(&self, only_renews: bool) -> bool {
-        let Some(isolation) = &self.isolation else {
+        let Some(inference) = &self.inference else {
             return true;
         };
-        isolation.could_send() || isolation.contact.is_some() && only_renews
+        inference.could_send() || inference.contact.is_some() && only_renews
     }
 
     /// The token up to which the peer is known to have every grant.
     fn replicated_token(&self) -> Token {
-        let acked = match (&self.isolation, &self.role) {
-            (Some(isolation), _) => Some(isolation.replicated),
+        let acked = match (&self.inference, &self.role) {
+            (Some(inference), _) => Some(inference.replicated),
             (None, Role::Primary(it)) => it.queue().and_then(ReplicationQueue::acked_token),
             (None, _) => None,
         };
@@ -213,7 +213,7 @@ impl<T> Core<T> {
         pending: PendingRequest<T>,
         effects: &mut Vec<Effect<T>>,
     ) {
-        if self.isolation.is_none() || self.is_handing_over() {
+        if self.inference.is_none() || self.is_handing_over() {
             return self.route_request(now, pending, Arrival::UNKNOWN, effects);
         }
         let request = &pending.request;
@@ -242,7 +242,7 @@ impl<T> Core<T> {
         let request = &pending.request;
         if self.machine().is_some_and(|it| is_read(request, it)) {
             // The read may be the first sign that the network is back.
-            if self.isolation.is_some() && !self.detector.has_fresh_probe(now) {
+            if self.inference.is_some() && !self.detector.has_fresh_probe(now) {
                 self.probe(now, effects);
             }
             return self.execute(now, pending, effects);
@@ -260,8 +260,8 @@ impl<T> Core<T> {
 
     /// Whether a request has just arrived, unlike a step of an HTTP request that was in flight.
     fn is_fresh(&self, arrival: Arrival<Now>) -> bool {
-        let since = match &self.isolation {
-            Some(isolation) if isolation.contact.is_some() => Some(isolation.failed_over),
+        let since = match &self.inference {
+            Some(inference) if inference.contact.is_some() => Some(inference.failed_over),
             _ => self.solo.as_ref().map(|it| it.silent_since),
         };
         arrival.http_request.is_none() || arrival.http_request > since
@@ -280,23 +280,23 @@ impl<T> Core<T> {
     /// [M15] Whether a request begins the check. The probe of a server that cannot send would find
     /// no peer, and prove nothing.
     fn needs_check(&self, request: &Request, arrival: Arrival<Now>) -> bool {
-        let Some(isolation) = self.isolation.as_ref().filter(|it| it.check.is_none()) else {
+        let Some(inference) = self.inference.as_ref().filter(|it| it.check.is_none()) else {
             return false;
         };
-        let may_be_mute = self.settings.peer_is_remote && !isolation.could_send();
+        let may_be_mute = self.settings.peer_is_remote && !inference.could_send();
         let is_heard = self.is_heard(request, arrival) && !self.is_local_upkeep(request, arrival);
         self.is_fresh(arrival) && (is_heard || !may_be_mute)
     }
 
     fn admit(&self, now: Now, request: &Request, arrival: Arrival<Now>) -> Admission {
-        let Some(isolation) = &self.isolation else {
+        let Some(inference) = &self.inference else {
             return Admission::Serve;
         };
         let is_fresh = self.is_fresh(arrival);
-        let is_recent = now.since(isolation.failed_over) < self.detector.check_time();
+        let is_recent = now.since(inference.failed_over) < self.detector.check_time();
         let machine = self.machine();
         let only_renews = self.is_renewal(request) && !self.reconciles_late(now, request, arrival);
-        if isolation.could_send() && (is_recent || !is_fresh) {
+        if inference.could_send() && (is_recent || !is_fresh) {
             Admission::Serve
         } else if is_fresh && (only_renews || self.is_local_upkeep(request, arrival)) {
             Admission::HoldRenewal
@@ -333,7 +333,7 @@ impl<T> Core<T> {
         if solo.yields {
             return effects.push(Effect::refusal(pending.to, Refusal::NotReady));
         }
-        solo.served.is_heard |= is_heard || self.isolation.is_none();
+        solo.served.is_heard |= is_heard || self.inference.is_none();
         if is_heard && arrival.is_remote {
             solo.note_remote_contact(now);
         }

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use super::failure_detector::Lateness;
-use super::inference::Isolation;
+use super::inference::Inference;
 use super::primary::ReplicationMode;
 use super::replication_queue::ReplicationQueue;
 use super::{Core, Effect, Event, FailureCause, Now, Role, Suspicion};
@@ -116,7 +116,7 @@ impl<T> Core<T> {
     }
 
     pub(super) fn check_ends(&self) -> Option<Now> {
-        self.isolation.as_ref().and_then(Isolation::check_ends)
+        self.inference.as_ref().and_then(Inference::check_ends)
     }
 
     /// Probes a quiet peer, and acts on a probe that has timed out.

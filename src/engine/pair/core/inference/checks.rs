@@ -51,7 +51,7 @@ impl<T> Core<T> {
                 .leader
                 .note_seen(now, &primary.machine, client, session);
         }
-        match self.isolation.as_mut().and_then(|it| it.check.as_mut()) {
+        match self.inference.as_mut().and_then(|it| it.check.as_mut()) {
             Some(check) => check.held.push((pending, arrival)),
             None => effects.push(Effect::refusal(pending.to, Refusal::NotReady)),
         }
@@ -65,24 +65,24 @@ impl<T> Core<T> {
         arrival: Arrival<Now>,
         effects: &mut Vec<Effect<T>>,
     ) {
-        let Some(isolation) = &mut self.isolation else {
+        let Some(inference) = &mut self.inference else {
             return;
         };
         // A new probe would void that of the other check.
-        let needs_probe = isolation.check_ends().is_none();
+        let needs_probe = inference.check_ends().is_none();
         let ends = now.after(self.detector.probe_time());
-        let check = isolation.renewals.get_or_insert_with(|| Check::until(ends));
+        let check = inference.renewals.get_or_insert_with(|| Check::until(ends));
         check.held.push((pending, arrival));
         if needs_probe {
             self.probe(now, effects);
         }
     }
 
-    /// Begins the check that ends the isolation, or begins it again.
+    /// Begins the check that ends the suspicion, or begins it again.
     pub(super) fn begin_check(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
         let ends = now.after(self.check_length(now));
-        if let Some(isolation) = &mut self.isolation {
-            isolation
+        if let Some(inference) = &mut self.inference {
+            inference
                 .check
                 .get_or_insert_with(|| Check::until(ends))
                 .ends = ends;
@@ -92,7 +92,7 @@ impl<T> Core<T> {
 
     /// Whether the clients of a survivor would have made a contact by now.
     pub(super) fn was_quiet(&self, now: Now) -> bool {
-        self.isolation.as_ref().is_some_and(|it| match it.contact {
+        self.inference.as_ref().is_some_and(|it| match it.contact {
             None => now.since(it.failed_over) >= self.detector.check_time(),
             // A refused client may try the silent server before it repeats its request here.
             Some(Contact::Incoming) => now.since(it.failed_over) >= self.settings.peer_timeout,
@@ -119,13 +119,13 @@ impl<T> Core<T> {
         now: Now,
         effects: &mut Vec<Effect<T>>,
     ) {
-        let Some(isolation) = &mut self.isolation else {
+        let Some(inference) = &mut self.inference else {
             return;
         };
-        if let Some(renewals) = &mut isolation.renewals {
+        if let Some(renewals) = &mut inference.renewals {
             renewals.ends = now.after(self.detector.probe_time());
         }
-        if isolation.check.is_some() {
+        if inference.check.is_some() {
             self.begin_check(now, effects);
         }
     }
@@ -136,11 +136,11 @@ impl<T> Core<T> {
         now: Now,
         effects: &mut Vec<Effect<T>>,
     ) {
-        let Some(isolation) = &mut self.isolation else {
+        let Some(inference) = &mut self.inference else {
             return;
         };
-        let renewals = isolation.renewals.take_if(|it| it.ends <= now);
-        let check = isolation.check.take_if(|it| it.ends <= now);
+        let renewals = inference.renewals.take_if(|it| it.ends <= now);
+        let check = inference.check.take_if(|it| it.ends <= now);
         if check.is_some() && self.solo.as_ref().is_some_and(|it| !it.yields) {
             self.end_isolation(now, effects);
         }
@@ -150,8 +150,8 @@ impl<T> Core<T> {
     }
 
     fn take_held(&mut self) -> impl Iterator<Item = Held<T>> + use<T> {
-        let isolation = self.isolation.take().into_iter();
-        let checks = isolation.flat_map(|it| it.renewals.into_iter().chain(it.check));
+        let inference = self.inference.take().into_iter();
+        let checks = inference.flat_map(|it| it.renewals.into_iter().chain(it.check));
         checks.flat_map(|it| it.held)
     }
 
