@@ -27,7 +27,10 @@ pub enum CommandError {
     #[error(transparent)]
     Refused(#[from] Refused),
     /// The change was sent, and no leader confirmed it.
-    #[error("the outcome is unknown ({0}); check `lockc members list`, or repeat the command")]
+    #[error(
+        "the outcome is unknown ({0}); wait until `lockc members list` shows a leader, and five \
+         election timeouts (by default 5 s) more, before you repeat the command"
+    )]
     Unknown(String),
     /// No leader with a majority was found.
     #[error("no leader responded within the timeout ({0}); nothing was changed")]
@@ -61,7 +64,7 @@ pub enum CommandError {
 ///
 /// # Cancel safety
 ///
-/// The outcome of a cancelled change is unknown. It is safe to repeat.
+/// The outcome of a cancelled change is [unknown](CommandError::Unknown).
 #[derive(Debug)]
 pub struct Command {
     network: Arc<dyn Network>,

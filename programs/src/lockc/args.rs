@@ -76,7 +76,8 @@ Examples:
   lockc run a -- sh -c 'one; two'            several commands
   lockc run --once-per 1h a -- ./report      once an hour, on any one machine
   lockc run --once-per '0 3 * * *' b -- ./b  once a day, from 03:00 local time
-  lockc run --once v7 --remember forever db -- ./migrate
+  lockc run --once v7 --remember forever data -- ./backfill
+                                             a script that runs once
   lockc run --any gpu/0 gpu/1 -- ./train     one of them: $LOCK_NAME says which
 
 Everything after `--` is the command and its arguments. Your shell handles `&&`,

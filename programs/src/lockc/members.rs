@@ -19,9 +19,11 @@ const AFTER_HELP: &str = "\
 Exit codes:
   0    done
   1    refused
-  69   no leader responded, or the outcome is unknown: the message says which,
-       and it is safe to repeat the command
-  77   access denied";
+  69   no leader responded, or the outcome is unknown: the message says which
+  77   access denied
+
+After an unknown outcome, wait until `lockc members list` shows a leader, and
+five election timeouts (by default 5 s) more, before you repeat the command.";
 
 #[derive(Debug, Args)]
 #[command(after_help = AFTER_HELP)]

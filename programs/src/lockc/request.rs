@@ -1,4 +1,4 @@
-//! How `lockc run` and `lockc acquire` ask for a lock. The options are like those of flock(1).
+//! How `lockc run` and `lockc acquire` ask for a lock. The short options are those of flock(1).
 
 use std::future::pending;
 use std::mem;
