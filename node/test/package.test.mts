@@ -231,12 +231,12 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
       assert.equal(await successor.finish(), "");
     },
 
-    async "runs the migration of the manual"(t) {
+    async "runs the script of the manual once"(t) {
       const source = `import { Client } from "lockservice"; const locks = new Client();
-        const migrate = () => 7; ${documented("../docs/node.md", "db/migrate")}`;
-      const first = await runThroughOutages(t, write("migrate.mjs", source));
-      assert.equal(await first.finish(), "migrated: 7");
-      assert.equal(await run(t, "migrate.mjs").finish(), "migrated before");
+        const backfill = () => 7; ${documented("../docs/node.md", "data/backfill")}`;
+      const first = await runThroughOutages(t, write("backfill.mjs", source));
+      assert.equal(await first.finish(), "filled: 7");
+      assert.equal(await run(t, "backfill.mjs").finish(), "filled before");
     },
 
     async "runs the Express handler of the manual, also broken, hung up on and killed"(t) {

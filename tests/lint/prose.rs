@@ -319,6 +319,14 @@ fn each_select_that_users_copy_polls_the_loss_first() {
     }
 }
 
+/// The page has a copy, because a checkout or a hosting site renders no directive of mdBook.
+#[test]
+fn the_options_of_the_manual_are_those_of_the_configuration_file() {
+    let file = include_str!("../../programs/lockd.toml");
+    let block = format!("```toml\n{file}```");
+    assert!(include_str!("../../docs/lockd.md").contains(&block));
+}
+
 #[test]
 fn the_readme_quotes_the_trait_as_it_is() {
     let readme = include_str!("../../README.md");

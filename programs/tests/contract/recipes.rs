@@ -12,14 +12,14 @@ const PAGES: &str = concat!(
 );
 
 /// The commands of the recipes that are the work under the lock.
-pub(crate) const WORK: [&str; 6] = ["report", "upgrade", "train", "deploy", "server", "worker"];
+pub(crate) const WORK: [&str; 6] = ["report", "backfill", "train", "deploy", "server", "worker"];
 
 /// A command of the recipes that succeeds at once.
 pub(crate) const STEP: &str = "migrate";
 
 /// The names of locks in the recipes, and what replaces them.
 const NAMES: [(&str, &str); 10] = [
-    ("db/migrate", "$CONTRACT_NAMES"),
+    ("data/backfill", "$CONTRACT_NAMES"),
     ("reports/weekly", "$CONTRACT_NAMES"),
     ("reports/nightly", "$CONTRACT_NAMES"),
     ("reports/hourly", "$CONTRACT_NAMES"),
@@ -43,7 +43,7 @@ pub(crate) fn ways() -> Vec<Way> {
         ("workers", single("At most five workers at once"), &[]),
         ("timer", single("A systemd timer"), &[Once]),
         ("cronjob", single("A Kubernetes CronJob"), &[Once]),
-        ("migration", single("A script that runs once"), &[Once]),
+        ("once", single("A script that runs once"), &[Once]),
     ];
     let pipeline = block("A lock across the steps of a pipeline");
     let pipeline = replace(pipeline, "--lease 30m", "--lease $CONTRACT_LEASE");

@@ -133,8 +133,9 @@ fn defines(source: &Source, owner: &str, function: &str) -> bool {
 #[test]
 fn each_step_of_the_life_of_a_call_names_a_function_in_its_file() {
     let page = include_str!("../../../ARCHITECTURE.md");
-    let rows = page.lines().skip_while(|it| !it.starts_with("| step |"));
-    let rows: Vec<_> = rows.skip(2).take_while(|it| it.starts_with('|')).collect();
+    let tables = page.split("\n| step |").skip(1);
+    let rows = tables.flat_map(|it| it.lines().skip(2).take_while(|it| it.starts_with('|')));
+    let rows: Vec<_> = rows.collect();
     assert!(rows.len() > 5, "the table of steps is not found");
     let sources = sources();
     for row in rows {
