@@ -26,7 +26,8 @@ pub enum CommandError {
     /// The leader refused.
     #[error(transparent)]
     Refused(#[from] Refused),
-    /// The change was sent, and no leader confirmed it.
+    /// The change was sent, and no leader confirmed it. Repeat it only five election timeouts after
+    /// a leader is known, because a new one does not know yet who cannot take over.
     #[error(
         "the outcome is unknown ({0}); wait until `lockc members list` shows a leader, and five \
          election timeouts (by default 5 s) more, before you repeat the command"

@@ -23,7 +23,8 @@ Exit codes:
   77   access denied
 
 After an unknown outcome, wait until `lockc members list` shows a leader, and
-five election timeouts (by default 5 s) more, before you repeat the command.";
+five election timeouts (by default 5 s) more, before you repeat the command.
+Only `init` can be repeated at once.";
 
 #[derive(Debug, Args)]
 #[command(after_help = AFTER_HELP)]

@@ -137,7 +137,7 @@ impl<T> Core<T> {
             }
             ProbeResult::Refused => {
                 self.note_obstacle(None, effects);
-                self.end_isolation(now, effects);
+                self.end_inference(now, effects);
                 self.probe_refused(now, effects);
             }
             ProbeResult::Answered(peer) => self.probe_answered(now, peer, effects),
@@ -177,7 +177,7 @@ impl<T> Core<T> {
         let fits = self.check_peer(&peer, effects);
         self.compare_service(now, &peer, effects);
         if peer.state == PeerState::Starting {
-            self.end_isolation(now, effects);
+            self.end_inference(now, effects);
         }
         let (view, alone) = match &mut self.role {
             Role::Starting(starting) => {

@@ -177,7 +177,7 @@ async fn each_recipe_runs_once_through_an_outage_at_its_start_and_one_at_its_end
     let commands = commands_of_recipes();
     assert_eq!(commands.len(), 5);
     on_both_engines(async |group| {
-        for work in ["report", "upgrade"] {
+        for work in ["report", "backfill"] {
             group.install(work, "echo run$LOCK_PERIOD; cat").await;
         }
         let signal_all = |signal| (0..group.size()).for_each(|it| group.signal(it, signal));

@@ -142,7 +142,7 @@ impl<T> Core<T> {
         let renewals = inference.renewals.take_if(|it| it.ends <= now);
         let check = inference.check.take_if(|it| it.ends <= now);
         if check.is_some() && self.solo.as_ref().is_some_and(|it| !it.yields) {
-            self.end_isolation(now, effects);
+            self.end_inference(now, effects);
         }
         for (pending, arrival) in renewals.into_iter().chain(check).flat_map(|it| it.held) {
             self.serve(now, pending, arrival, effects);
@@ -156,7 +156,7 @@ impl<T> Core<T> {
     }
 
     /// Ends the checks, and serves the requests that wait for one.
-    pub(in crate::engine::pair::core) fn end_isolation(
+    pub(in crate::engine::pair::core) fn end_inference(
         &mut self,
         now: Now,
         effects: &mut Vec<Effect<T>>,
