@@ -34,7 +34,6 @@ mod latency;
 mod link;
 mod membership;
 mod metadata;
-mod probe;
 mod protocol;
 mod raft;
 mod raft_state;

@@ -17,7 +17,6 @@ use tokio::time::{Instant, sleep, timeout};
 use super::core::Timeouts;
 use super::latency::Latency;
 use super::metadata::{MetadataStore, TooOld};
-use super::probe::ProbeReply;
 use super::protocol::{Candidacy, ConsensusClient, ConsensusRequest};
 use super::raft_state::Addresses;
 use crate::config::RETRY_DELAY_MIN;
@@ -137,8 +136,8 @@ pub(super) struct Health {
     /// The start of the last dial that was refused.
     pub(super) refused_at: Option<Instant>,
     pub(super) round_trip: Option<Duration>,
-    /// The peer's last reply to a probe.
-    pub(super) reported: ProbeReply,
+    /// Whether the peer follows this member, but cannot connect to it: an asymmetric partition.
+    pub(super) is_one_way: bool,
 }
 
 /// A connection to one other member. Cheap to clone: the last clone closes it.
@@ -318,7 +317,7 @@ impl Peer {
                 self.health(|health| {
                     health.replied_at = Some(Instant::now());
                     health.round_trip = round_trips.median();
-                    health.reported = ballot.into();
+                    health.is_one_way = ballot.is_granted;
                 });
             }
             sleep(timeouts.probe).await;

@@ -95,9 +95,9 @@ pub(super) struct Candidacy {
 }
 
 impl Candidacy {
-    /// A pre-vote for this term is a probe: it changes nothing, and every release replies to it,
-    /// with a [`ProbeReply`](super::probe::ProbeReply). A member that is stopping reports no log,
-    /// as nobody may rely on it (from release 0.8.0 on).
+    /// A pre-vote for this term is a probe: it changes nothing, and every release replies to it. A
+    /// member "grants" it only to its leader, to report that it cannot connect to that leader. A
+    /// member that is stopping reports no log, as nobody may rely on it (from release 0.8.0 on).
     pub(super) const PROBE: Term = Term(0);
 
     pub(super) const fn new(term: Term, candidate: MemberId, last: Option<Position>) -> Self {

@@ -20,7 +20,6 @@ use crate::engine::Now;
 use crate::engine::quorum::core::{ElectionTimer, LeaderLink, Timeouts};
 use crate::engine::quorum::entry::Membership;
 use crate::engine::quorum::link::Links;
-use crate::engine::quorum::probe::ProbeReply;
 use crate::engine::quorum::protocol::{Ballot, Candidacy, Position, Unanswered, Vote};
 use crate::poison::locked;
 use crate::rpc::without_deadline;
@@ -114,17 +113,14 @@ impl Consensus {
     ) -> Result<Ballot, Unanswered> {
         self.check_disk()?;
         let (vote, last) = self.vote_and_last();
-        if candidacy.vote.term == Candidacy::PROBE {
-            let reply = ProbeReply {
-                is_one_way: candidacy.vote.candidate == vote.candidate
-                    && self.elections.ask(ElectionTimer::cannot_reach_leader),
-                reaches_majority: Some(self.reaches_majority()),
-            };
-            return Ok(reply.into_ballot(self.me, last));
-        }
-        let is_granted = candidacy.vote.term > vote.term
-            && candidacy.last >= last
-            && self.elections.ask(ElectionTimer::grants_pre_vote);
+        let is_granted = if candidacy.vote.term == Candidacy::PROBE {
+            candidacy.vote.candidate == vote.candidate
+                && self.elections.ask(ElectionTimer::cannot_reach_leader)
+        } else {
+            candidacy.vote.term > vote.term
+                && candidacy.last >= last
+                && self.elections.ask(ElectionTimer::grants_pre_vote)
+        };
         Ok(Ballot {
             is_granted,
             vote,

@@ -12,38 +12,7 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 
 use super::{Consensus, Stopped};
 use crate::administration::MemberInfo;
-use crate::engine::quorum::probe::ProbeReply;
 use crate::types::{MemberId, Term};
-
-/// How well a follower suits as the successor, the best first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Eligibility {
-    /// It is of a majority that cannot connect to the leader, and it reaches a majority. A member
-    /// that can connect may share the leader's firewall, and would then hand the leadership back.
-    Preferred,
-    /// It can connect to the leader.
-    Connected,
-    /// It is of such a majority, but of a release that does not say whom it reaches.
-    Unverified,
-    /// It cannot connect to the leader, and either is not needed or cannot be elected.
-    Ineligible,
-}
-
-impl Eligibility {
-    const fn of(follower: ProbeReply, is_leader_unreachable_for_majority: bool) -> Self {
-        if !follower.is_one_way {
-            return Self::Connected;
-        }
-        if !is_leader_unreachable_for_majority {
-            return Self::Ineligible;
-        }
-        match follower.reaches_majority {
-            Some(true) => Self::Preferred,
-            Some(false) => Self::Ineligible,
-            None => Self::Unverified,
-        }
-    }
-}
 
 impl Consensus {
     /// Begins a handover to `to`, if this member leads.
@@ -60,21 +29,18 @@ impl Consensus {
         Ok(self.raft.trigger().transfer_leader(to).await?)
     }
 
-    /// The member to hand leadership to: of the others that vote and answer, the most eligible, and
-    /// of those the least behind.
+    /// The member to hand leadership to: of the others that vote and answer, the least behind. One
+    /// that cannot connect to this member comes last.
     pub(in crate::engine::quorum) fn successor(&self) -> Option<MemberInfo> {
         let others = self.members().into_iter();
         let able = others.filter(|it| it.member != self.me && it.votes && it.answers);
-        able.min_by_key(|it| (self.eligibility(it.member), it.lag.unwrap_or(u64::MAX)))
+        able.min_by_key(|it| (self.is_one_way(it.member), it.lag.unwrap_or(u64::MAX)))
     }
 
-    /// Whether a handover to this member can succeed.
+    /// Whether a member can ask a majority for votes. One that cannot connect to this member
+    /// probably reaches nobody, unless a majority has that problem.
     pub(in crate::engine::quorum) fn can_take_over(&self, member: MemberId) -> bool {
-        self.eligibility(member) != Eligibility::Ineligible
-    }
-
-    fn eligibility(&self, member: MemberId) -> Eligibility {
-        Eligibility::of(self.reported(member), self.is_unreachable_for_majority())
+        !self.is_one_way(member) || self.is_unreachable_for_majority()
     }
 
     /// Why this member should not lead.
@@ -86,14 +52,14 @@ impl Consensus {
             .then_some("a majority cannot connect to this member; check firewalls and --advertise")
     }
 
-    fn reported(&self, member: MemberId) -> ProbeReply {
-        self.links.health(member).unwrap_or_default().reported
+    fn is_one_way(&self, member: MemberId) -> bool {
+        self.links.health(member).is_some_and(|it| it.is_one_way)
     }
 
     /// The members that cannot connect must be a majority by themselves. Fewer could not elect a
     /// successor, because the successor cannot ask this member for its vote.
     fn is_unreachable_for_majority(&self) -> bool {
-        self.is_quorum(|id| self.reported(id).is_one_way && self.links.reaches(id))
+        self.is_quorum(|id| self.is_one_way(id) && self.links.reaches(id))
     }
 
     /// The term in which this member leads, unless it has handed over.
@@ -124,21 +90,5 @@ impl Consensus {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         (metrics.state == ServerState::Leader).then_some(Term(metrics.vote.leader_id.term))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_member_of_an_older_release_can_take_over_but_comes_after_one_that_can_connect() {
-        let older = |is_one_way| ProbeReply {
-            is_one_way,
-            reaches_majority: None,
-        };
-        let cut_off = Eligibility::of(older(true), true);
-        assert!(Eligibility::of(older(false), true) < cut_off);
-        assert!(cut_off < Eligibility::Ineligible);
     }
 }
