@@ -26,6 +26,9 @@ const ROWS: [&str; 10] = [
 /// The rows that members have beside these.
 const MEMBER_ROWS: [&str; 6] = ["member", "committed", "applied", "lag", "snapshot", "data"];
 
+/// The state of a member that lacks only a leader.
+const NO_LEADER: &str = "no leader";
+
 /// In seconds.
 const DAY: u64 = 24 * 60 * 60;
 
@@ -192,7 +195,7 @@ pub(crate) fn member_state(server: &ServerStatus) -> &'static str {
         RoleName::Starting if server.cluster.is_none() => "no cluster",
         RoleName::Starting if server.obstacle == Some(Obstacle::Removed) => "removed",
         RoleName::Starting if is_stalled => "disk stalled",
-        RoleName::Starting => "no leader",
+        RoleName::Starting => NO_LEADER,
         role => role_name(role),
     }
 }

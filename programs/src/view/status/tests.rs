@@ -385,6 +385,19 @@ fn a_missing_link_is_named_with_both_ends() {
 }
 
 #[test]
+fn a_link_is_named_to_a_member_that_has_no_leader_for_lack_of_it() {
+    let mut reports = cluster(3, &[(1, 3)]);
+    let status = reports[2].status.as_mut().expect("a status");
+    status.role = RoleName::Starting;
+    status.reason = Some("there is no leader".to_owned());
+    let problems = problems(&reports);
+    assert!(
+        problems[1].starts_with("A cannot connect to C"),
+        "{problems:?}"
+    );
+}
+
+#[test]
 fn a_member_that_is_down_is_named_once() {
     let mut reports = cluster(5, &[(1, 5), (2, 5), (3, 5), (4, 5)]);
     assert_eq!(problems(&reports[..4]).len(), 1);

@@ -1,6 +1,6 @@
 //! Judges the health of a pair or a cluster, and words the verdict and each problem.
 
-use super::{ClusterStatus, ServerLine, is_refused};
+use super::{ClusterStatus, NO_LEADER, ServerLine, is_refused};
 use crate::escape::escaped;
 use lockservice::clerk::{AttemptError, DialError, Rejection};
 use lockservice::service::{PeerStatus, RoleName, ServerStatus};
@@ -257,11 +257,11 @@ impl ClusterStatus {
         })
     }
 
-    /// Names the members to which `from` cannot connect, although nothing else is wrong with them.
+    /// Names the members to which `from` cannot connect, although they run.
     fn missing_links(&self, from: &ServerLine) -> impl Iterator<Item = String> {
         let peers = from.state.iter().flat_map(|it| &it.peers);
         peers.filter(|it| !it.is_reachable).filter_map(|peer| {
-            let to = self.name_if_healthy(peer)?;
+            let to = self.name_if_running(peer)?;
             let problem = escaped(peer.problem.as_ref()?);
             let from = &from.server;
             Some(format!(
@@ -270,14 +270,15 @@ impl ClusterStatus {
         })
     }
 
-    /// Returns the name of a member, unless another sentence is about it, or nothing is known.
-    fn name_if_healthy(&self, peer: &PeerStatus) -> Option<String> {
+    /// Returns the name of a member, unless it may be down, or its silence has another cause.
+    fn name_if_running(&self, peer: &PeerStatus) -> Option<String> {
         let id = peer.member.to_string();
         if let Some(listed) = self.servers.iter().find(|it| it.id() == Some(&id)) {
-            return self
-                .complaint(listed)
-                .is_none()
-                .then(|| listed.server.clone());
+            let state = listed.state.as_ref()?;
+            // The missing link may be the reason why it has no leader.
+            let is_leaderless = state.member.as_ref()?.state == NO_LEADER && !state.stopping;
+            let is_running = is_leaderless || self.complaint(listed).is_none();
+            return is_running.then(|| listed.server.clone());
         }
         let mut followers = self.followers.iter();
         let is_in_sync = followers.any(|it| it.member == peer.member && it.problem.is_none());
