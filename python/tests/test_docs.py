@@ -70,7 +70,7 @@ def test_the_work_of_a_cancelled_handler_ends_under_its_lock_before_the_shutdown
         example = run_example("HTTPException", book=book)
         async with example["app"].router.lifespan_context(example["app"]):
             handler = asyncio.create_task(example["settle"](12))
-            await begun.wait()
+            await asyncio.wait_for(begun.wait(), PATIENCE)
             handler.cancel()
         return was_locked
 

@@ -341,8 +341,8 @@ pub(super) enum Command {
     /// Show the status of all servers
     ///
     /// One address is enough to find all of them. They are "whole" if they tolerate the failure of
-    /// any one: one leads, and all others follow it and are in sync. Exit code 0 if a server
-    /// answered, 69 if none did.
+    /// any one: one leads, the others follow it and are in sync, and all can connect to each other.
+    /// Exit code 0 if a server answered, 69 if none did.
     Status {
         /// Print JSON
         ///

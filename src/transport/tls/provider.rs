@@ -18,7 +18,8 @@ pub(super) fn provider() -> CryptoProvider {
 }
 
 /// A server picks P-384 whenever both sides have it. In ring, that group takes longer than all the
-/// rest of the handshake, which is too slow when a whole fleet reconnects.
+/// rest of the handshake, which is too slow when a whole fleet reconnects. aws-lc-rs gets the same
+/// groups, so that its hello stays as small: `lockd` has no use for a post-quantum key share.
 pub(super) fn provider_without_p384() -> CryptoProvider {
     CryptoProvider {
         kx_groups: vec![backend::kx_group::X25519, backend::kx_group::SECP256R1],
