@@ -14,14 +14,16 @@ groups:
             pair its locks.
 
       # A leader or primary is not in sync while another server is missing: name that one instead.
-      # A missing link counts only if the leader finds its far end in sync, so that a dead member
-      # raises one alert.
+      # A missing link counts only if both of its ends are in sync, so that a member that is dead
+      # or cut off raises one alert.
       - alert: LockdNotWhole
         expr: |
           lockd_peer_in_sync == 0
           or (lockd_in_sync == 0 unless on (job, instance) lockd_peer_in_sync == 0)
           or label_replace(
-            lockd_peer_reachable == 0 and on (job, peer) lockd_peer_in_sync == 1,
+            lockd_peer_reachable == 0
+            and on (job, instance) lockd_in_sync == 1
+            and on (job, peer) lockd_peer_in_sync == 1,
             "link", "missing", "", ""
           )
         for: 2m

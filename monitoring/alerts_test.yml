@@ -107,12 +107,25 @@ tests:
                 The next failure can stop the service, and cost a pair its locks. `lockc status`
                 says what is wrong.
 
+  - name: a member that is cut off raises no alert for its links
+    interval: 1m
+    input_series:
+      - { series: 'lockd_peer_in_sync{job="lockd", instance="a", peer="2", address="b:5100"}', values: "1x10" }
+      - { series: 'lockd_in_sync{job="lockd", instance="c"}', values: "0x10" }
+      - { series: 'lockd_peer_reachable{job="lockd", instance="c", peer="2", address="b:5100"}', values: "0x10" }
+    promql_expr_test:
+      - expr: 'count by (link) (ALERTS{alertname="LockdNotWhole", alertstate="firing"})'
+        eval_time: 5m
+        exp_samples:
+          - { labels: "{}", value: 1 }
+
   - name: a missing link between two followers is named
     interval: 1m
     input_series:
       - { series: 'lockd_peer_in_sync{job="lockd", instance="a", peer="2", address="b:5100"}', values: "1x10" }
       - { series: 'lockd_peer_in_sync{job="lockd", instance="a", peer="3", address="c:5100"}', values: "1x10" }
       - { series: 'lockd_peer_reachable{job="lockd", instance="b", peer="3", address="c:5100"}', values: "0x10" }
+      - { series: 'lockd_in_sync{job="lockd", instance="b"}', values: "1x10" }
       - { series: 'lockd_peer_reachable{job="lockd", instance="c", peer="2", address="b:5100"}', values: "1x10" }
     alert_rule_test:
       - alertname: LockdNotWhole

@@ -31,7 +31,9 @@ const RULES: [(&str, &str); 5] = [
         "| lockd_peer_in_sync == 0 \
          or (lockd_in_sync == 0 unless on (job, instance) lockd_peer_in_sync == 0) \
          or label_replace( \
-         lockd_peer_reachable == 0 and on (job, peer) lockd_peer_in_sync == 1, \
+         lockd_peer_reachable == 0 \
+         and on (job, instance) lockd_in_sync == 1 \
+         and on (job, peer) lockd_peer_in_sync == 1, \
          \"link\", \"missing\", \"\", \"\" )",
     ),
     (
@@ -115,8 +117,11 @@ impl Scrape {
             fire("LockdNotWhole", peer.label("address"));
         }
         for link in self.select("lockd_peer_reachable", false) {
-            let mut in_sync = self.select("lockd_peer_in_sync", true);
-            if in_sync.any(|it| it.label("peer") == link.label("peer")) {
+            let mut near = self.select("lockd_in_sync", true);
+            let mut far = self.select("lockd_peer_in_sync", true);
+            if near.any(|it| it.instance == link.instance)
+                && far.any(|it| it.label("peer") == link.label("peer"))
+            {
                 let ends = format!("{} to {}", link.instance, link.label("address"));
                 fire("LockdNotWhole", &ends);
             }
