@@ -75,8 +75,8 @@ impl Conditions {
 
     /// Whether a cluster of one voter can grow. It commits without a round trip, so a distant
     /// learner always lacks more than the few entries that a simulated log allows it.
-    pub(crate) fn allows_one_voter(self) -> bool {
-        self.round_trip <= Duration::from_millis(40)
+    pub(crate) const fn allows_one_voter(self) -> bool {
+        self.round_trip.is_zero()
     }
 
     pub(crate) fn commit_time(self) -> Duration {
