@@ -1,5 +1,5 @@
 /**
- * The API of every release up to 0.13.0. Programs depend on it, so add to this file, and remove
+ * The API of every release up to 0.14.0. Programs depend on it, so add to this file, and remove
  * nothing. `tsc` checks the types, and the tests check what exists at run time.
  */
 
