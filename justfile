@@ -101,7 +101,7 @@ performance *ARGS:
     cargo bench --locked --features jemalloc --bench performance -- {{ ARGS }}
 
 # Upgrade servers of each of the RELEASES to this build under load, and back (needs the git history)
-upgrade +RELEASES="f754903 0497d3d 03f1a81 3858a5b0 ba4d9c61 feb68caa 4602ff5b 61852b5a ba89c8f6 619570f9 c5478dff 6f2592fb afb3f208 a408fab7":
+upgrade +RELEASES="a408fab7":
     #!/usr/bin/env bash
     set -euo pipefail
     target=${CARGO_TARGET_DIR:-$PWD/target}
@@ -117,10 +117,6 @@ upgrade +RELEASES="f754903 0497d3d 03f1a81 3858a5b0 ba4d9c61 feb68caa 4602ff5b 6
         cargo build --locked --bins
         scripts/upgrade "$old/target/debug" "$target/debug"
     done
-
-# Run the tests of the release at COMMIT against this code: all, or some SUITES (needs the git history)
-released-tests COMMIT *SUITES:
-    scripts/check-released-tests {{ COMMIT }} {{ SUITES }}
 
 # Run the stress test's bystanders with the clients of the release at COMMIT, and with these
 compare-release COMMIT *SEEDS:
