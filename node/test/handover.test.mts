@@ -48,20 +48,16 @@ async function overtake(
   return events;
 }
 
-test(
-  "a poll asks for its grant, by no parameter that older servers reject",
-  PATIENCE,
-  async (t) => {
-    let poll: unknown;
-    const server = await mock(t, {
-      try: () => QUEUED,
-      wait: (_, parameters, { prefer }) => ((poll = [prefer, ...parameters.keys()]), GRANTED),
-    });
-    await using locks = client(server.url);
-    await locks.acquire("a");
-    assert.deepEqual(poll, ["grant", "poll", "name", "wait"]);
-  },
-);
+test("a poll asks for its grant by a header", PATIENCE, async (t) => {
+  let poll: unknown;
+  const server = await mock(t, {
+    try: () => QUEUED,
+    wait: (_, parameters, { prefer }) => ((poll = [prefer, ...parameters.keys()]), GRANTED),
+  });
+  await using locks = client(server.url);
+  await locks.acquire("a");
+  assert.deepEqual(poll, ["grant", "poll", "name", "wait"]);
+});
 
 test("the next waiter gets its lock although a release has no response", PATIENCE, async (t) => {
   let hasNext = false;

@@ -171,17 +171,9 @@ for (const engine of ENGINES) {
   });
 }
 
-test("an older server is named, and the job does not begin", PATIENCE, async (t) => {
-  const error = (status: number, message: string): Response => [
-    status,
-    JSON.stringify({ error: "any", message }),
-  ];
-  const old = await mock(t, { try: () => error(400, "unknown parameter `at`") });
-  await assert.rejects(new Client({ urls: old.url }).oncePer("job", HOUR, never), {
-    code: "unavailable",
-    message: new RegExp(`${old.url} must be upgraded`),
-  });
-  const mixed = await mock(t, { try: () => error(501, "member 2 must be upgraded") });
+test("an outdated member is named, and the job does not begin", PATIENCE, async (t) => {
+  const body = JSON.stringify({ error: "outdated", message: "member 2 must be upgraded" });
+  const mixed = await mock(t, { try: () => [501, body] });
   const outcome = new Client({ urls: mixed.url }).once("job", "key", { waitMs: HOUR }, never);
   await assert.rejects(outcome, { code: "unavailable", message: /"job": member 2 must be/ });
 });

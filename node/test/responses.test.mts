@@ -15,7 +15,6 @@ import { NotReadyError, Server } from "../src/worker/server";
 import {
   DONE,
   GRANTED,
-  HELD,
   mock,
   NO_TOKENS,
   OPENED,
@@ -208,21 +207,6 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
   async "a release that a proxy has repeated is no loss"(t) {
     const server = await mock(t, { release: () => notHeld(false) });
     await (await client(server.url).acquire("a")).release();
-  },
-
-  async "a server of 0.4.0 gets long waits that are dropped, and a check before a release"(t) {
-    const unknown = JSON.stringify({ error: "invalid", message: "unknown parameter `poll`" });
-    const waits = new Set<string | null>();
-    const server = await mock(t, {
-      try: (_, parameters) => (parameters.has("poll") ? [400, unknown] : HELD),
-      wait: (count, it) => (waits.add(it.get("wait")), count < 3 ? undefined : GRANTED),
-      release: (count) => (count === 1 ? [502, ""] : notHeld()),
-    });
-    const lock = await client(server.url).acquire("a");
-    const renewals = server.count("renew");
-    await lock.release();
-    assert.ok(server.count("renew") > renewals);
-    assert.deepEqual(waits, new Set(["3600000ms"]));
   },
 
   async "a grant whose response was lost is asked for again"(t) {

@@ -69,7 +69,7 @@ function limitsOf(request: Request, cancel: AbortSignal): LockOptions {
   const limit = request.wait_ms === 0 ? tryMs : request.wait_ms;
   return {
     ...(limit === null ? { signal: cancel } : limitOf(limit, request.id % 2 === 0)),
-    ...(request.at_most_ms === null ? {} : { atMostMs: request.at_most_ms }),
+    atMostMs: request.at_most_ms ?? undefined,
   };
 }
 

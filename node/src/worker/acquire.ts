@@ -1,9 +1,6 @@
 /**
  * The requests that acquire a lock. Each returns the token, or `undefined` if others hold it.
  * Each throws `DONE` for a job that has succeeded.
- *
- * A server of 0.4.0 lacks `poll`. There, a request whose `wait` ends gives up its place, but one
- * that the client drops does not. So a poll is the longest wait, which is dropped early.
  */
 
 import { now, within } from "../clock";
@@ -22,31 +19,14 @@ export const DONE = new Error("the job has succeeded already");
 
 export const WITHDRAWN = new Error("the wait has ended without a grant");
 
-/** How long it takes until servers of 0.4.0 are asked again whether they were upgraded. */
-const LEGACY_MS = 60_000;
-
-const LONGEST_WAIT_MS = 3_600_000;
-
-/** A server of 0.4.0 does not say that a request has joined the queue. It gets this much time. */
-const LEGACY_JOIN_MS = 250;
-
-/** An acquire takes up to this many writes there, and a renewal takes one. */
-const LEGACY_WRITES = 3;
-
 /** Tries the lock. A request that waits is in the queue when this returns without a token. */
 export async function join(session: Session, { parameters, waits }: Terms, limits: Limits) {
-  if (!waits) return send(session, parameters, limits);
-  return pollOr(session, parameters, limits, async () => {
-    // Only a try can tell a held lock from a silent server.
-    const token = await send(session, parameters, limits);
-    return token ?? legacyPoll(session, parameters, limits);
-  });
+  return send(session, waits ? { poll: "true", ...parameters } : parameters, limits);
 }
 
 /** Asks whether a waiter has its lock, and queues it again if its place is gone. */
 export async function poll(session: Session, { parameters }: Terms, limits: Limits) {
-  const legacy = () => legacyPoll(session, parameters, limits);
-  return pollOr(session, parameters, limits, legacy).catch(ignoreSilence);
+  return send(session, { poll: "true", ...parameters }, limits).catch(ignoreSilence);
 }
 
 /** Like `poll`, but after `wait` the server withdraws the request, and this throws `WITHDRAWN`. */
@@ -58,28 +38,6 @@ export async function waitOut(session: Session, { parameters }: Terms, limits: L
     return token;
   };
   return send(session, parameters, limits).then(check, ignoreSilence);
-}
-
-async function pollOr(
-  session: Session,
-  parameters: Parameters,
-  limits: Limits,
-  legacy: () => Promise<bigint | undefined>,
-): Promise<bigint | undefined> {
-  if (session.servers.areLegacy) return legacy();
-  try {
-    return await send(session, { poll: "true", ...parameters }, limits);
-  } catch (error) {
-    if (!hasCode(error, "invalid") || error.message !== "unknown parameter `poll`") throw error;
-    session.servers.legacyUntil = now() + LEGACY_MS;
-    return legacy();
-  }
-}
-
-function legacyPoll(session: Session, parameters: Parameters, { signal, wait = 0 }: Limits) {
-  const deadline = now() + wait + LEGACY_JOIN_MS + LEGACY_WRITES * session.roundTrip;
-  const limits = { deadline, signal, wait: LONGEST_WAIT_MS };
-  return send(session, parameters, limits).catch(ignoreSilence);
 }
 
 /** The renewals of a waiter's session decide when the servers have been silent for too long. */

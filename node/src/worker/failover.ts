@@ -73,8 +73,6 @@ export class Servers {
   acquiredAt = -Infinity;
   /** When a release or a withdrawal was last confirmed. */
   releasedAt = -Infinity;
-  /** Until when the servers are taken for those of 0.4.0. */
-  legacyUntil = -Infinity;
   /** What each server did when a call last failed or stalled, for the calls behind it. */
   lastCauses = "";
   /** Begins with the server to which a call has last failed over. */
@@ -92,10 +90,6 @@ export class Servers {
     };
     const hostOf = hostCache();
     this.#all = urls.map((url) => new Server(url, credentials, hostOf, urls.length === 1));
-  }
-
-  get areLegacy(): boolean {
-    return now() < this.legacyUntil;
   }
 
   /** Rejects with a `LockError`. That is `unavailable` at the deadline, or if the signal aborts. */

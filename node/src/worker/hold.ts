@@ -229,7 +229,7 @@ export class Hold implements Entry, Contender, Grantee {
     const session = await this.#pool.assign(this.#name, this, limits, yieldsToLimit);
     this.#session = session;
     // A proxy may repeat the acquire of a job. If that copy comes late and finds the job done, it
-    // ends the session's next wait for the lock, and at a server of 0.6.0 even its next grant.
+    // ends the session's next wait for the lock.
     if (this.terms.job !== undefined) session.taint(this.#name);
     const position = this.#contenders.joins;
     const token = await join(session, this.terms, limits);

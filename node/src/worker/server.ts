@@ -65,11 +65,8 @@ export class LimitError extends Error {}
 /** The server cannot serve at present. */
 export class NotReadyError extends Error {}
 
-/** A server cannot run jobs yet. A retry would only delay the news. */
+/** The leader refuses a job until a server is upgraded. A retry would only delay the news. */
 export class OutdatedError extends LockError {}
-
-/** How a server before 0.6.0 refuses the acquire of a job. */
-const KNOWS_NO_JOBS = /^unknown parameter `(at|once)`$/;
 
 /**
  * A server that is not ready for this long may be the only one behind a load balancer that cannot
@@ -157,7 +154,7 @@ export class Server {
     const earlier = this.#refusals.get(connection);
     this.#refusals.delete(connection);
     try {
-      return interpret(this.url, request, response);
+      return interpret(request, response);
     } catch (error) {
       if (error instanceof NotReadyError) {
         this.#refusals.set(connection, { first: earlier?.first ?? now(), last: now() });
@@ -174,7 +171,7 @@ export class Server {
     let head = `${method} ${prefix}${path}${query} HTTP/1.1\r\nhost: ${this.#base.host}\r\n`;
     if (session !== undefined) head += `lock-session: ${session}\r\n`;
     if (token !== undefined) head += `authorization: Bearer ${token}\r\n`;
-    // Saves the request that would fetch the token. Older servers ignore the header.
+    // Saves the request that would fetch the token.
     if (wait && parameters?.poll) head += "prefer: grant\r\n";
     if (method !== "POST") return `${head}\r\n`;
     head += "content-type: application/x-www-form-urlencoded\r\n";
@@ -213,7 +210,7 @@ function encodeForm(parameters: Parameters = {}): string {
     .join("&");
 }
 
-function interpret(url: string, request: Request, { status, content }: Response): Body {
+function interpret(request: Request, { status, content }: Response): Body {
   const { expects, parameters = {} } = request;
   if (status === 204 && expects === undefined) return {};
   // A conflict lists the lock's whole queue, and none of its numbers is used.
@@ -224,10 +221,6 @@ function interpret(url: string, request: Request, { status, content }: Response)
     if (isPrintable && expects?.some((field) => field in body)) return body;
   } else if (typeof body.error === "string" && typeof body.message === "string") {
     if (status === 409 || status === 410 || body.error === "not_held") return body;
-    if (status === 400 && KNOWS_NO_JOBS.test(body.message)) {
-      const why = "its release does not support jobs that run once";
-      throw new OutdatedError("unavailable", `the server ${url} must be upgraded first: ${why}`);
-    }
     if (status === 501 && ("once" in parameters || "once_per" in parameters)) {
       throw new OutdatedError("unavailable", body.message);
     }

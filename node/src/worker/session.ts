@@ -178,15 +178,9 @@ export class Session {
     isFollower: boolean,
     onStall?: () => void,
   ): Promise<void> {
-    // A server of 0.4.0 answers a repeated release as it does that of a broken lock.
-    const checksFirst = this.servers.areLegacy;
-    if (checksFirst) {
-      const confirm = () => this.confirm(token, { deadline: this.safeUntil });
-      await this.servers.lanes.release.run(confirm, undefined, isFollower);
-    }
     const grant = { name, token: String(token) };
     const { body, isRepeated } = await this.#release(grant, isFollower, onStall);
-    if (body.error === undefined || checksFirst) return;
+    if (body.error === undefined) return;
     // A proxy may have repeated the request, so the response counts for more than `isRepeated`.
     if (body.broken === false) return;
     if (body.broken || !isRepeated) throw this.#broken();

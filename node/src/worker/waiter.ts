@@ -66,14 +66,12 @@ export class Waiter {
     const { lanes, timing } = this.#session.servers;
     const signal = this.#aborter;
     let nextSince: number | undefined;
-    // A server of 0.4.0 confirms no place, so the first poll is sent in any case.
-    const isUnconfirmed = this.#session.servers.areLegacy;
-    for (let mustPoll = isUnconfirmed; ; mustPoll = false) {
+    for (;;) {
       this.#throwIfEnded();
       let token: bigint | undefined;
       if (isNext()) nextSince ??= now();
       const interval = this.#intervalAfter(now() - (nextSince ?? -Infinity));
-      if ((mustPoll || isNext()) && !this.#session.isPolling && lanes.poll.hasPermit) {
+      if (isNext() && !this.#session.isPolling && lanes.poll.hasPermit) {
         token = await lanes.poll.run(() => this.#poll());
       } else if (this.#mustAsk) {
         token = await lanes.check.run(() => this.#ask(0), signal);
@@ -83,7 +81,6 @@ export class Waiter {
         if (lanes.check.hasPermit) this.#mustAsk = true;
       } else {
         await this.#sleep(timing.renewalInterval);
-        if (isUnconfirmed && isNext()) this.#mustAsk = true;
       }
       if (token !== undefined) return token;
     }
@@ -121,12 +118,12 @@ export class Waiter {
 
   /** A poll of the session still leaves a few guesses, as its server may hang or refuse it. */
   #intervalAfter(waited: number): number {
-    const { isPolling, isWaitingOut, servers } = this.#session;
-    const isWatched = isPolling && !isWaitingOut && !servers.areLegacy;
+    const { isPolling, isWaitingOut } = this.#session;
+    const isWatched = isPolling && !isWaitingOut;
     return Math.max(isWatched ? waited : waited * UNWATCHED_DELAY, SHORTEST_INTERVAL_MS);
   }
 
-  /** With a long lease or an older server, a grant only ends a poll. The next one has the token. */
+  /** With a long lease, a grant only ends a poll. The next one has the token. */
   async #poll(): Promise<bigint | undefined> {
     this.#session.isPolling = true;
     try {
