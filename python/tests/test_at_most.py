@@ -95,14 +95,11 @@ def test_only_the_outermost_limit_of_an_rlock_applies(client: Client, name: str)
         assert LIMIT < held.safe_for <= PATIENCE
 
 
-def test_a_pickle_keeps_its_limit_and_an_older_one_has_none(client: Client, name: str) -> None:
+def test_a_pickle_keeps_its_limit(client: Client, name: str) -> None:
     for way, create in WAYS.items():
         text = pickle.dumps(create(client, f"{name}/{way}", PATIENCE))
         with pickle.loads(text) as held:
             assert held.safe_for <= PATIENCE
-        text = pickle.dumps(create(client, f"{name}/older/{way}", PATIENCE))
-        with pickle.loads(text.replace(b"at_most", b"unknown")) as held:
-            assert held.safe_for > PATIENCE
 
 
 @pytest.mark.parametrize("limit", [0, -1, math.nan, timedelta(0), "2s"])

@@ -242,11 +242,6 @@ def test_a_lock_is_a_decorator(client: Client, aclient: Any, name: str) -> None:
         client.lock(name)(contextlib.contextmanager(lambda: (yield)))()
 
 
-def test_a_pickle_of_the_first_release_loads(client: Client, name: str) -> None:
-    text = pickle.dumps(client, 0).replace(b"._connection\n", b"._settings\n")
-    assert not pickle.loads(text.replace(b"._blocking\n", b"\n")).show(name).locked
-
-
 def test_a_pickled_client_is_a_new_one(client: Client, name: str) -> None:
     with client.rlock(name), pickle.loads(pickle.dumps(client)) as copy:
         assert not copy.rlock(name).acquire(False)

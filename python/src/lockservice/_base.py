@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime, timedelta
 from types import FunctionType
-from typing import Any, Generic, Optional, TypeVar
+from typing import Any, Generic, TypeVar
 
 from . import _native
 from ._connection import Connection
@@ -35,9 +35,6 @@ J = TypeVar("J", bound="BaseOnce")
 
 class BaseOnce:
     """A job that succeeds once for each key or period."""
-
-    _at_most: Optional[float] = None  # the pickles of 0.4.0 lack it
-    _offset: Optional[float] = None  # the pickles of 0.6.0 lack it
 
     def __init__(
         self,

@@ -31,8 +31,8 @@ class Ask:
 @dataclass(frozen=True)
 class AskOne(Ask):
     terms: Terms
+    at_most: float | None
     campaigns: bool = False
-    at_most: float | None = None
 
     @property
     def mode(self) -> Mode:
@@ -47,7 +47,7 @@ class AskOne(Ask):
 @dataclass(frozen=True)
 class AskAny(Ask):
     names: list[str]
-    at_most: float | None = None
+    at_most: float | None
 
     waits_if = all
 
@@ -61,7 +61,7 @@ class AskAny(Ask):
 class AskAll(Ask):
     names: list[str]
     terms: Terms
-    at_most: float | None = None
+    at_most: float | None
 
     @property
     def mode(self) -> Mode:
