@@ -150,10 +150,8 @@ groups:
           summary: "Round trips or syncs of {{ $labels.instance }} take over half the election timeout"
           description: Elections may happen without a fault. Raise --election-timeout on all members.
 
-      # A server before 0.11.0 has only the second counter, which includes empty sessions.
       - alert: LockdClientsLost
-        expr: |
-          (increase(lockd_sessions_lost_total[5m]) or increase(lockd_sessions_expired_total[5m])) > 10
+        expr: increase(lockd_sessions_lost_total[5m]) > 10
         labels: { severity: warning }
         annotations:
           summary: "{{ $value | humanize }} clients of {{ $labels.instance }} went silent in 5 minutes"

@@ -51,7 +51,7 @@ tests:
       - { series: 'lockd_disk_stalled{job="lockd", instance="a"}', values: "1x30" }
       - { series: 'lockd_election_timeout_seconds{job="lockd", instance="a"}', values: "1x30" }
       - { series: 'lockd_peer_round_trip_seconds{job="lockd", instance="a", peer="b"}', values: "0.6x30" }
-      - { series: 'lockd_sessions_expired_total{job="lockd", instance="a"}', values: "0+5x30" }
+      - { series: 'lockd_sessions_lost_total{job="lockd", instance="a"}', values: "0+5x30" }
       - { series: 'lockd_denied_total{job="lockd", instance="a", right="lock"}', values: "0+120x30" }
       - { series: 'lockd_reloads_total{job="lockd", instance="a", result="refused"}', values: "0+6x30" }
       - { series: 'lockd_log_lines_lost_total{job="lockd", instance="a", log="audit"}', values: "0+1x30" }
@@ -164,17 +164,15 @@ tests:
           - { labels: '{alertname="LockdDown"}', value: 1 }
           - { labels: '{alertname="LockdNobodyLeads"}', value: 1 }
 
-  - name: empty sessions that expire are no lost clients, unless the server cannot tell them apart
+  - name: empty sessions that expire are no lost clients
     interval: 1m
     input_series:
       - { series: 'lockd_sessions_expired_total{job="lockd", instance="scripts"}', values: "0+12x10" }
       - { series: 'lockd_sessions_lost_total{job="lockd", instance="scripts"}', values: "0x10" }
       - { series: 'lockd_sessions_expired_total{job="lockd", instance="crashes"}', values: "0+12x10" }
       - { series: 'lockd_sessions_lost_total{job="lockd", instance="crashes"}', values: "0+3x10" }
-      - { series: 'lockd_sessions_expired_total{job="lockd", instance="old"}', values: "0+12x10" }
     promql_expr_test:
       - expr: 'count by (instance) (ALERTS{alertname="LockdClientsLost"})'
         eval_time: 10m
         exp_samples:
           - { labels: '{instance="crashes"}', value: 1 }
-          - { labels: '{instance="old"}', value: 1 }
