@@ -135,7 +135,7 @@ check_platforms() {
 # Scripts that are older than the step `scripts`, which leaves them out.
 OLDER_SCRIPTS=(
     packaging/debian/{build,postinst,postrm,prerm}
-    scripts/{check-page,nemesis,upgrade}
+    scripts/{check-page,nemesis}
 )
 
 # Prints the other scripts whose first line names an interpreter that matches $1.

@@ -44,11 +44,10 @@ pub trait Administration {
     async fn transfer(member: MemberId) -> Result<(), Refused>;
     /// Updates the address of a member. A member calls this when it hears from no leader.
     async fn locate(member: MemberId, address: Addr) -> Result<(), Refused>;
-    /// Returns the members in this server's log, even without a leader. Release 0.1.0 closes the
-    /// connection instead, so call this method on a separate connection.
+    /// Returns the members in this server's log, even without a leader.
     async fn roster() -> Roster;
     /// Returns this server's current term and the index of its last entry, once it has loaded its
-    /// log. Releases before 0.6.0 close the connection instead.
+    /// log.
     async fn progress() -> Option<(Term, u64)>;
 }
 

@@ -225,10 +225,10 @@ pub const EXIT_TIMEOUT: Duration = Duration::from_millis(500);
 /// on in the background, and otherwise they expire.
 pub const CLOSE_SESSION_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The default interval at which a watch is confirmed, or lists the locks of an old server.
+/// The default interval at which a server confirms that a watch has missed no change.
 ///
-/// Too low: the servers list the locks for nothing. Too high: changes are noticed late, and short
-/// ones not at all. 1 s: soon enough for people, and a page has hundreds of locks.
+/// Too low: an idle watch costs many requests. Too high: a server that hangs is noticed late. 1 s:
+/// soon enough for people.
 pub const WATCH_EVERY: Duration = Duration::from_secs(1);
 
 /// The default lease of a clerk's session: how long its owned locks outlive it.

@@ -22,7 +22,6 @@ pub use framing::{
 #[cfg(feature = "server")]
 pub(crate) use pipeline::Pipeline;
 pub use preface::{
-    DialError, GreetError, Purpose, Rejection, RunId, accept, dial, dial_for_relay, greet, open,
-    reject, welcome,
+    DialError, GreetError, Purpose, Rejection, RunId, accept, dial, greet, open, reject, welcome,
 };
 pub use stub::{Checked, Failure, without_deadline};

@@ -121,7 +121,3 @@ fn every_released_trait_is_implemented_here() {
         assert!(is_implemented, "implement `{name}` with its required items");
     }
 }
-
-// Released programs could name these types only by their hidden paths.
-const _: fn(lockservice::service::MemberStatus) -> lockservice::clerk::MemberStatus = |it| it;
-const _: fn(lockservice::service::Quota) -> lockservice::clerk::Quota = |it| it;

@@ -347,7 +347,7 @@ fn serial_numbers(path: &Path, pem: &str) -> Result<Vec<SerialNumber>, Certifica
 
 /// Keeps the private keys in `dir` out of any repository around it. The user's own `.gitignore`
 /// stays as it is.
-pub(super) fn hide_keys_from_git(dir: &Path) -> Result<(), CertificateError> {
+fn hide_keys_from_git(dir: &Path) -> Result<(), CertificateError> {
     match write_new(&dir.join(".gitignore"), 0o644, "*-key.pem\n") {
         Err(CertificateError::Exists { .. }) => Ok(()),
         written => written,

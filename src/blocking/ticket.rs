@@ -84,7 +84,7 @@ pub struct TicketGuard {
 }
 
 impl TicketGuard {
-    /// The name of the lock; none if the servers did not tell it, as those before 0.4.0 do not.
+    /// The name of the lock; none if no server told it in time.
     #[must_use]
     pub const fn name(&self) -> Option<&LockName> {
         self.guard.name()

@@ -25,9 +25,7 @@ mod thundering_herd;
 mod unavailable;
 mod unpolled;
 mod values;
-mod watch;
 mod with_lock;
-mod withdrawal;
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -14,8 +14,8 @@ use super::overload::OverloadControl;
 use crate::config::Limits;
 use crate::service::{Priority, Refusal, Request, Resource};
 
-/// The refusal under overload. It names `Calls`, because released clients treat no other resource
-/// as one that is soon free again.
+/// The refusal under overload. It names `Calls`, because clients treat no other resource as
+/// one that is soon free again.
 const OVERLOADED: Refusal = Refusal::Overloaded(Resource::Calls);
 
 /// Requests that are answered together. A request that is already refused keeps its position.

@@ -1,8 +1,7 @@
 //! Who broke a lock and why, for the history of every server.
 //!
-//! The format of [`Command::Break`] is frozen, and a new command would end rollbacks. So a note
-//! travels beside the commands, where older releases do not read it: after the end of a log entry,
-//! or in a method of the pair that they are not sent. Nothing in the state depends on a note.
+//! The format of [`Command::Break`] is frozen. So a note travels beside the commands: after the end
+//! of a log entry, or in a method of its own between a pair. Nothing in the state depends on a note.
 
 use std::sync::Arc;
 

@@ -121,8 +121,7 @@ pub enum Command {
         /// The new value.
         value: LockValue,
     },
-    /// `Clock`, which also raises later tokens above the time. It leaves a state that every release
-    /// can keep, so a pair's primary may issue it whenever its current backup can apply it.
+    /// `Clock`, which also raises later tokens above the time. A pair's primary issues it.
     Tick {
         /// The time.
         time: UnixTime,

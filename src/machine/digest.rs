@@ -204,7 +204,7 @@ pub(super) fn of_value(request: &AcquireRequest, value: &LockValue) -> EntryHash
     EntryHash::new(Kind::Value, &[&session, &seq, value.as_bytes()].concat())
 }
 
-/// Hashes the version that a state requires. Without one, the digest is that of older releases.
+/// Hashes the version that a state requires. None adds nothing, as stored digests expect.
 pub(super) fn of_version(required: Option<u16>) -> Sum {
     let hash = |version: u16| EntryHash::new(Kind::Version, &version.to_le_bytes()).into();
     required.map(hash).unwrap_or_default()

@@ -72,8 +72,8 @@ pub struct Chunk {
     retained: Vec<(Token, RetainedLock)>,
 }
 
-/// Whether a chunk is the last one, and what newer versions add to it. Older releases read a `bool`
-/// here, which postcard encodes like the first two variants.
+/// Whether a chunk is the last one, and what a required version adds to it. Stored snapshots may
+/// have a `bool` here, which postcard encodes like the first two variants.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 enum ChunkKind {
     More,

@@ -20,8 +20,8 @@ impl Machine {
         self
     }
 
-    /// Whether [`Command::Clock`](super::Command::Clock) raises tokens. An older release would
-    /// compute other tokens from the same commands, so the state must exclude those releases.
+    /// Whether [`Command::Clock`](super::Command::Clock) raises tokens. The replay of a stored log
+    /// must give the same tokens, so that begins only with the command that says so.
     #[must_use]
     pub fn tokens_follow_clock(&self) -> bool {
         self.required_version >= Some(CLOCK_TOKENS_VERSION)
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_operators_command_ends_rollbacks_and_changes_the_meaning_of_the_clock() {
+    fn only_raise_tokens_changes_the_meaning_of_the_clock() {
         let machine = &mut Machine::default();
         let clock = |seconds| Command::Clock {
             time: UnixTime(seconds),

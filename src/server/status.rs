@@ -22,7 +22,7 @@ impl Shared {
         let stopping = self.drain.has_begun();
         ServerStatus {
             stopping,
-            // The clients of every release derive `whole` from this field.
+            // Clients derive `whole` from this field.
             in_sync: status.in_sync && !stopping,
             tokens_ahead: self.token_lead(status.highest_token).map(|it| it.ahead),
             address: self.engine.address().to_string(),

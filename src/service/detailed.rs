@@ -1,8 +1,7 @@
 //! An extension trailer, which adds weights and values to answers whose formats are frozen.
 //!
-//! In a binary format, a [`QueueEntryInfo`] has only the fields of protocol version 11, so that any
-//! client or relaying server can read any lock. Newer messages wrap their content in [`Detailed`],
-//! which appends the newer fields.
+//! In a binary format, a [`QueueEntryInfo`] has neither of these fields, and the methods `show` and
+//! `list` return it so. The answers of a batch are wrapped in [`Detailed`], which appends them.
 
 #[cfg(test)]
 mod tests;

@@ -55,7 +55,7 @@ pub struct EndedGrant {
     pub contended: bool,
     /// How the grant ended.
     pub end: GrantEnd,
-    /// The reason for a break: its first 1,024 bytes. `None` if a server before 0.4.0 led then.
+    /// The reason for a break: its first 1,024 bytes. `None` if the log has no note of it.
     pub reason: Option<String>,
     /// The address of the client that broke the lock.
     pub broken_by: Option<ClientAddress>,

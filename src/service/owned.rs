@@ -210,8 +210,8 @@ impl LockInfo {
 
 /// A holder or waiter of a lock.
 ///
-/// Serde's binary formats omit `weight` and `value`, so that they stay compatible with release
-/// 0.1.0. Human-readable formats, such as JSON, have all fields.
+/// Serde's binary formats omit `weight` and `value`, because the format on the wire is frozen.
+/// Human-readable formats, such as JSON, have all fields.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct QueueEntryInfo {

@@ -137,9 +137,9 @@ pub struct ServerStatus {
     pub certificate: Option<Duration>,
     /// Its access policy; `None` if everybody may do everything.
     pub access: Option<AccessStatus>,
-    /// What counts against its limits; `None` from a release that does not report it.
+    /// What counts against its limits; `None` while it has no state.
     pub usage: Option<LimitUsage>,
-    /// Its advertised address. Empty if the server is too old to report addresses.
+    /// Its advertised address.
     pub address: String,
     /// The advertised addresses of all servers of its pair or cluster, as far as it knows.
     pub servers: Vec<String>,
@@ -147,27 +147,23 @@ pub struct ServerStatus {
     pub leader: Option<String>,
     /// The latencies that a member measures; `None` for a server of a pair.
     pub timing: Option<MemberTiming>,
-    /// Why a member serves no client, as text for people. `None` if it serves, for a server of a
-    /// pair, and from a release that does not report it.
+    /// Why a member serves no client, as text for people. `None` if it serves, and for a server of
+    /// a pair.
     #[serde(default)]
     pub reason: Option<String>,
-    /// The other members. Empty for a server of a pair, and from a release that does not report
-    /// them.
+    /// The other members. Empty for a server of a pair.
     #[serde(default)]
     pub peers: Vec<PeerStatus>,
-    /// Its limit of connections from clerks, if all of them are in use. Also `None` from a release
-    /// that does not report it.
+    /// Its limit of connections from clerks, if all of them are in use.
     #[serde(default)]
     pub connection_limit_reached: Option<u64>,
-    /// Whether the tokens that it grants keep up with its clock. `None` unless it leads, and from a
-    /// release that does not report it.
+    /// Whether the tokens that it grants keep up with its clock. `None` unless it leads.
     #[serde(default)]
     pub tokens_follow_clock: Option<bool>,
     /// Whether it was asked to stop. It still serves while it moves its clients to other servers.
     #[serde(default)]
     pub stopping: bool,
-    /// No token that it knows of is above this number. `None` while it has no state, and from a
-    /// release that does not report it.
+    /// No token that it knows of is above this number. `None` while it has no state.
     #[serde(default)]
     pub highest_token: Option<Token>,
     /// How far that number is ahead of its clock, if by more than a minute. Until the clock has

@@ -64,7 +64,7 @@ impl ClientId {
         Self::from_u128(self.as_u128() & !Self::VARIANT | variant)
     }
 
-    /// The lease that the id [of a ticket](Self::of_ticket) states; none for an older server.
+    /// The lease that the id [of a ticket](Self::of_ticket) states. A stored id may state none.
     pub(crate) fn lease(self) -> Option<Lease> {
         let stated = self.identity()?.0.get();
         let lease = Lease::try_from((stated >> 16) << 12 | stated & 0xfff).ok();
@@ -79,7 +79,7 @@ impl ClientId {
     }
 
     /// Whether the client renews its session before it relies on a grant from a queue, so that it
-    /// can wait with a shorter lease. Clerks and their tickets do, from release 0.4.0.
+    /// can wait with a shorter lease. Clerks and their tickets do.
     ///
     /// The id says so because the servers store it already, so a new leader knows it too.
     #[cfg(feature = "server")]

@@ -1,9 +1,9 @@
-//! How long the record of a job's success lasts, and how the state of every release stores that.
+//! How long the record of a job's success lasts, and how the state stores that.
 //!
 //! A record is a retained lock, and a [`Retention`] is at most a day. A longer record states its
 //! lifetime in its value, and its retention runs slower by the number of days in that lifetime: two
-//! weeks are a retention of a day, of which each second stands for fourteen. So there is no new
-//! command and no new state. A leader of 0.3.0 ignores the value, and ends the record within a day.
+//! weeks are a retention of a day, of which each second stands for fourteen. So records need no
+//! command and no state of their own.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ impl Lifetime {
     pub const DAY: Self = Self(DAY);
     /// The longest one that ends: ten leap years.
     pub const LONGEST: Self = Self(3_660 * DAY);
-    /// It never ends. Listings show it as a hundred years, which older clients can format.
+    /// It never ends. Listings show it as a hundred years, which every client can format.
     pub const FOREVER: Self = Self(36_500 * DAY);
 
     /// What follows the name of a job in the name of a key's record.
@@ -54,7 +54,7 @@ impl Lifetime {
         }
     }
 
-    /// The value of the record. None up to a day, so that servers of every release keep it.
+    /// The value of the record. None up to a day, which the retention can state alone.
     pub(crate) fn value(self) -> Option<String> {
         match self {
             Self::FOREVER => Some("remember=forever".to_owned()),

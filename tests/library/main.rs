@@ -36,5 +36,6 @@ mod time_limits;
 mod transports;
 mod unadvertised;
 mod unplug;
+mod watch;
 mod withdrawal;
 mod work_recipes;

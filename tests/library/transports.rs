@@ -320,7 +320,7 @@ async fn the_purpose_arrives_as_it_was_said(mut place: TestListener) {
         };
         let (dialed, heard) = tokio::join!(dial, greet);
         dialed.expect("accepted");
-        assert_eq!(heard, (purpose, Versions::OURS.newest));
+        assert_eq!(heard, purpose);
     }
 }
 
@@ -438,41 +438,17 @@ async fn a_server_of_a_newer_release_is_known(mut place: TestListener) {
     assert!(known, "{dialed:?}");
 }
 
-/// What a client and a server of version 11 send.
-const CLIENT_11: &[u8] = b"lockserv\0\x0b\0\0\0\0\0\0\0\0\0\0";
-const WELCOME_11: &[u8] = b"lockserv\0\x0b\0\0\0\0\0\0\0\0\0";
-
-async fn a_client_of_version_11_is_answered_in_its_version(mut place: TestListener) {
+async fn a_dialer_of_versions_19_to_20_is_welcomed_with_19(mut place: TestListener) {
     let mut dialer = place.connect().await;
-    dialer.write_all(CLIENT_11).await.expect("sent");
+    let preface = [&b"lockserv\0\x14\0\x13"[..], &[0; 10]].concat();
+    dialer.write_all(&preface).await.expect("sent");
     let mut server = place.accept().await;
     let greeted = rpc::greet(&mut server).await.expect("a preface");
-    assert_eq!(greeted, (Purpose::Client, 11));
+    assert_eq!(greeted, Purpose::Client);
     rpc::accept(&mut server).await.expect("sent");
-    let mut heard = [0; WELCOME_11.len()];
+    let mut heard = [0; 11];
     dialer.read_exact(&mut heard).await.expect("an answer");
-    assert_eq!(heard, WELCOME_11);
-}
-
-/// Such a server accepts no other version, and closes the connection.
-async fn a_server_of_version_11_is_dialled_again_in_its_version(mut place: TestListener) {
-    let dial = rpc::dial(&*place.network, &place.addr, Purpose::Client);
-    let listener = &mut place.listener;
-    let serve = async {
-        let mut stream = listener.accept().await.expect("a connection").0;
-        let rejection = b"lockserv\0\x0b\x01";
-        stream.write_all(rejection).await.expect("sent");
-        stream.shutdown().await.expect("sent");
-        read_to_end(&mut stream).await;
-        let mut stream = listener.accept().await.expect("another connection").0;
-        let mut heard = [0; CLIENT_11.len()];
-        stream.read_exact(&mut heard).await.expect("a preface");
-        stream.write_all(WELCOME_11).await.expect("sent");
-        heard
-    };
-    let (dialed, heard) = tokio::join!(dial, serve);
-    dialed.expect("welcome");
-    assert_eq!(heard, CLIENT_11);
+    assert_eq!(&heard, b"lockserv\0\x13\0");
 }
 
 async fn another_kind_of_server_is_known(mut place: TestListener) {
@@ -582,8 +558,7 @@ over_every_transport! {
     a_newer_release_is_told_our_versions
     a_newer_release_that_hangs_up_at_once_is_known_all_the_same
     a_server_of_a_newer_release_is_known
-    a_client_of_version_11_is_answered_in_its_version
-    a_server_of_version_11_is_dialled_again_in_its_version
+    a_dialer_of_versions_19_to_20_is_welcomed_with_19
     another_kind_of_server_is_known
     a_malformed_preface_is_refused
     a_half_open_connection_only_waits

@@ -44,7 +44,7 @@ async fn as_server(data: &[u8]) {
         talk(far, data)
     );
     let known = versions_of(data);
-    let (purpose, version) = match greeted {
+    let purpose = match greeted {
         Ok(greeted) => greeted,
         Err(GreetError::Stranger) => {
             assert!(!MAGIC.starts_with(&data[..data.len().min(MAGIC.len())]));
@@ -67,7 +67,8 @@ async fn as_server(data: &[u8]) {
         Err(_) => return assert!(data.len() < 30, "only a short preface can break off"),
     };
     let (theirs, rest) = known.expect("its versions");
-    assert!(is_common(theirs) && version == theirs.newest.min(Versions::OURS.newest));
+    let version = theirs.newest.min(Versions::OURS.newest).to_be_bytes();
+    assert!(is_common(theirs) && told == [MAGIC, &version].concat());
     match purpose {
         Purpose::Client | Purpose::Operator => assert!(rest.len() >= 10 && rest[..2] == [0, 0]),
         Purpose::Peer { from, servers, run } => {
@@ -89,10 +90,6 @@ async fn as_server(data: &[u8]) {
 fn versions_of(data: &[u8]) -> Option<(Versions, &[u8])> {
     let (newest, rest) = data.strip_prefix(MAGIC)?.split_first_chunk()?;
     let newest = u16::from_be_bytes(*newest);
-    if newest <= 11 {
-        let oldest = newest;
-        return Some((Versions { oldest, newest }, rest));
-    }
     let (oldest, rest) = rest.split_first_chunk()?;
     let oldest = u16::from_be_bytes(*oldest);
     Some((Versions { oldest, newest }, rest))
@@ -135,12 +132,9 @@ async fn as_dialer(data: &[u8]) {
             assert!(ours.contains(&version) && welcome[2] == 0);
         }
         Err(DialError::Rejected(_)) => assert!(version_and_verdict.is_some()),
-        Err(DialError::Refused(_)) => {
-            let is_dialled_again =
-                version_and_verdict.is_some_and(|it| it.starts_with(b"\0\x0b\x01"));
-            assert!(is_dialled_again, "it was reached");
+        Err(DialError::Refused(_) | DialError::Unreachable(_) | DialError::NotAsked(_)) => {
+            panic!("it was reached")
         }
-        Err(DialError::Unreachable(_) | DialError::NotAsked(_)) => panic!("it was reached"),
         Err(_) => {}
     }
 }

@@ -194,7 +194,7 @@ async fn fail_process(stage: &Stage, driver: &Driver, mut rng: Rng) -> Verdict {
             stage.record(from, Effect::Suspended(driver.client));
             "is paused"
         }
-        3 if stage.has_at_most => {
+        3 => {
             load::hang(stage, driver, rng).await;
             "hangs under a lock"
         }

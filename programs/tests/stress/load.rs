@@ -60,7 +60,7 @@ async fn mix(stage: &Stage, driver: &Driver, mut rng: Rng) {
 }
 
 fn draw(stage: &Stage, driver: &Driver, rng: &mut Rng) -> Request {
-    let way = draw_way(driver, rng, |it| stage.has(driver.client.language, it));
+    let way = draw_way(driver, rng, |_| true);
     // A paused holder blocks every client that wants its lock, so each client also uses names of
     // its own.
     let group = if way.is_job() {
@@ -82,7 +82,7 @@ fn draw(stage: &Stage, driver: &Driver, rng: &mut Rng) -> Request {
     } else {
         rng.u64(..40)
     };
-    let is_limited = one_in(6, rng) && way.has_at_most() && stage.has_at_most;
+    let is_limited = one_in(6, rng) && way.has_at_most();
     Request {
         id: 0,
         way,
@@ -199,16 +199,12 @@ pub(crate) async fn burst(stage: &Stage, driver: &Driver, rng: &mut Rng) -> Stri
 
 /// Hangs under a lock for far longer than its limit, while the rival waits for it.
 pub(crate) async fn hang(stage: &Stage, driver: &Driver, mut rng: Rng) {
-    if !stage.has_at_most {
-        return;
-    }
     let name = stage.fresh_name(&format!("{WATCHED}hung"));
-    let suits = |it: Way| it.has_at_most() && stage.has(driver.client.language, it);
     let request = Request {
         key: "key".to_owned(),
         at_most_ms: Some(500),
         conduct: Conduct::Hang,
-        ..Request::new(draw_way(driver, &mut rng, suits), &name, 8_000)
+        ..Request::new(draw_way(driver, &mut rng, Way::has_at_most), &name, 8_000)
     };
     let hung = async {
         let from = stage.now();

@@ -21,10 +21,6 @@ pub(crate) struct Settings {
     tls: Option<bool>,
     /// `STRESS_NGINX`. Without it, the seed decides.
     nginx: Option<bool>,
-    /// `STRESS_AT_MOST`: whether the clients can limit the time for which a lock is held.
-    pub(crate) has_at_most: bool,
-    /// `STRESS_NODE_JOBS`: whether the Node package and the servers can run jobs.
-    pub(crate) has_node_jobs: bool,
     /// `STRESS_PROGRAMS`: the directory of `lockd` and `lockc`.
     pub(crate) programs: PathBuf,
     /// The `lockc` under test.
@@ -52,7 +48,6 @@ impl Settings {
             it.split(',').map(Language::parse).collect()
         })?;
         let release = variable("STRESS_RELEASE").map(|it| root().join(it));
-        let is_current = release.is_none();
         let programs = path("STRESS_PROGRAMS", built);
         Ok(Self {
             seeds: parsed("STRESS_SEEDS", "a seed or FROM..TO", seeds)?.unwrap_or(1..3),
@@ -60,8 +55,6 @@ impl Settings {
             languages: languages.unwrap_or_else(|| Language::ALL.into()),
             tls: flag("STRESS_TLS")?,
             nginx: flag("STRESS_NGINX")?,
-            has_at_most: flag("STRESS_AT_MOST")?.unwrap_or(true),
-            has_node_jobs: flag("STRESS_NODE_JOBS")?.unwrap_or(is_current),
             lockc: programs.join("lockc"),
             programs,
             rust_driver: current_exe()?,

@@ -35,18 +35,11 @@ pub(crate) struct Stage {
     pub(crate) recorder: Rc<Recorder>,
     /// The faults so far, for the reader of a failure.
     pub(crate) journal: RefCell<Vec<String>>,
-    pub(crate) has_at_most: bool,
-    has_node_jobs: bool,
     names: Cell<u64>,
     pub(crate) dir: PathBuf,
 }
 
 impl Stage {
-    /// Whether the clients and servers under test have this way of a language.
-    pub(crate) fn has(&self, language: Language, way: Way) -> bool {
-        self.has_node_jobs || language != Language::Node || !way.is_job()
-    }
-
     pub(crate) async fn start(
         engine: Engine,
         seed: u64,
@@ -76,8 +69,6 @@ impl Stage {
             servers,
             recorder: Rc::new(Recorder::new(history)),
             journal: RefCell::default(),
-            has_at_most: settings.has_at_most,
-            has_node_jobs: settings.has_node_jobs,
             names: Cell::new(0),
             dir: dir.to_owned(),
         };

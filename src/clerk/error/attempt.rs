@@ -48,7 +48,8 @@ pub enum AttemptError {
     /// discovered.
     #[error("not a member of this cluster")]
     NotAMember,
-    /// The server at this address runs a release that does not know the request.
+    /// The server at this address does not know the request. Every server that this client
+    /// connects to knows all of its requests, so it never returns this error.
     #[error("the server at {0} is too old for this request: upgrade it")]
     Outdated(Addr),
 }

@@ -15,7 +15,7 @@ impl Clerk {
     ///
     /// # Errors
     ///
-    /// [`InspectError`], also if a server is older than 0.4.0; nothing was changed.
+    /// [`InspectError`]; nothing was changed.
     ///
     /// # Panics
     ///
@@ -47,7 +47,7 @@ impl Clerk {
     ///
     /// # Errors
     ///
-    /// [`InspectError`], also if a server is older than 0.4.0; nothing was changed.
+    /// [`InspectError`]; nothing was changed.
     ///
     /// # Panics
     ///

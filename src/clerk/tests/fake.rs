@@ -7,7 +7,6 @@ use std::time::Duration;
 use futures::StreamExt;
 use tarpc::server::{BaseChannel, Channel};
 use tarpc::trace;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -20,7 +19,7 @@ use crate::service::{
     LockService as _, MemberStatus, Notifications, Opened, Page, Refusal, Request, RequestHandler,
     Revision, RoleName, ServerStatus,
 };
-use crate::transport::{Addr, Listener, MemoryNetwork, Network, Stream};
+use crate::transport::{Addr, Listener, MemoryNetwork, Network, Stream, farewell};
 use crate::types::{ClusterId, LockName, Seq, ServerId, SessionId, Token, View};
 
 pub(super) const TIME_TO_LIVE: Duration = Duration::from_mins(10);
@@ -73,8 +72,8 @@ struct State {
 }
 
 struct Script {
-    /// The version of the protocol, if it is not the newest.
-    version: Option<u16>,
+    /// Whether it shares no version of the protocol with the clerk.
+    is_foreign: bool,
     /// For the next calls of `lock` and `unlock`, one each.
     next: VecDeque<Reply>,
     /// For all later calls.
@@ -151,7 +150,7 @@ impl Script {
 impl Fake {
     pub(super) fn new(server: ServerId) -> Self {
         let script = Script {
-            version: None,
+            is_foreign: false,
             next: VecDeque::new(),
             then: Reply::Yes,
             others: Reply::Yes,
@@ -375,8 +374,8 @@ impl Fake {
         self.0.hang_up.notify_waiters();
     }
 
-    pub(super) fn speaks(&self, version: u16) {
-        self.script().version = Some(version);
+    pub(super) fn speak_another_protocol(&self) {
+        self.script().is_foreign = true;
     }
 
     pub(super) fn connections(&self) -> usize {
@@ -413,6 +412,7 @@ impl Fake {
             | Request::Show { .. }
             | Request::ShowReleased { .. }
             | Request::IsHeld { .. }
+            | Request::Watch(_)
             | Request::History(_)
             | Request::CheckRecords
             | Request::IsRecorded { .. }
@@ -422,12 +422,6 @@ impl Fake {
             | Request::Grants { .. }
             | Request::List { .. } => script.unleased,
             Request::OpenSession { terms: Some(_), .. } => script.leased,
-            // The fake reports itself as outdated, so that a watch falls back to listings. Pushed
-            // changes are tested with real servers.
-            Request::Watch(_) => {
-                let server = crate::service::Outdated::Server(ServerId::A);
-                return Reply::No(Refusal::Outdated(server));
-            }
             Request::Call { id, .. }
             | Request::Acquire { id, .. }
             | Request::AcquireWith { id, .. }
@@ -651,16 +645,11 @@ async fn serve(fake: Fake, mut listener: Listener) {
 
 async fn serve_connection(fake: Fake, mut stream: Stream) {
     let cluster = fake.script().status.cluster;
-    let version = fake.script().version;
-    let is_greeted = match version {
-        None => rpc::greet(&mut stream).await.is_ok(),
-        Some(version) => {
-            let greeting = [&b"lockserv"[..], &version.to_be_bytes()].concat();
-            stream.read_exact(&mut [0; 22]).await.is_ok()
-                && stream.write_all(&greeting).await.is_ok()
-        }
-    };
-    if !is_greeted || rpc::welcome(&mut stream, cluster).await.is_err() {
+    if fake.script().is_foreign {
+        let _ = farewell(&mut stream, b"lockserv\0\x12\x01\0\x0b").await;
+        return;
+    }
+    if rpc::greet(&mut stream).await.is_err() || rpc::welcome(&mut stream, cluster).await.is_err() {
         return;
     }
     fake.script().connections += 1;

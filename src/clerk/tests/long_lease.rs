@@ -89,24 +89,6 @@ async fn a_request_waits_for_the_release_of_a_dropped_ticket() {
     assert!(tried.is_ok() && is_about(took, slow), "{took:?}");
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_server_of_an_earlier_release_is_not_asked_what_it_does_not_know() {
-    let pair = Pair::up().await;
-    pair.a.speaks(13);
-    pair.b.speaks(13);
-    let clerk = pair.clerk().await;
-    pair.a.on_acquires([Held; 2]);
-    let (guard, took) = timed(clerk.acquire_any(["a", "b", "c"])).await;
-    assert_eq!(guard.expect("granted").name().as_str(), "c");
-    let (ticket, token) = clerk.acquire_ticket("x", HOUR).await.expect("granted");
-    pair.a
-        .enters(View::first(ServerId::A), &[(0, Some(token.0))]);
-    let (guard, resumed) = timed(clerk.resume_ticket(&ticket)).await;
-    assert_eq!(guard.expect("held").name(), None);
-    assert!(is_about(took + resumed, Duration::ZERO));
-    assert_eq!(pair.a.connections(), 1);
-}
-
 /// The secret of an HTTP session is a ticket too, and that session may have another lock by now.
 #[tokio::test(start_paused = true)]
 async fn a_lost_ticket_neither_renews_nor_closes_its_session() {

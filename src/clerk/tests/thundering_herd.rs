@@ -278,17 +278,6 @@ async fn a_holder_whose_renewals_queue_renews_more_seldom() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_older_server_renews_a_holder_and_reports_a_break() {
-    let pair = Pair::up().await;
-    pair.a.speaks(12);
-    let guard = pair.clerk().await.acquire("x").await.expect("granted");
-    sleep(3 * LEASE).await;
-    assert_eq!((guard.state(), pair.b.asked()), (GuardState::Held, vec![]));
-    pair.a.break_lock(0);
-    assert!(timed(guard.lost()).await.1 < HEDGE_DELAY);
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_slow_server_that_then_hangs_is_left_with_over_a_quarter_of_the_lease() {
     let pair = Pair::up().await;
     let clerk = pair.clerk().await;

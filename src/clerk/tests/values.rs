@@ -40,24 +40,10 @@ async fn a_holder_publishes_a_value_and_takes_several_permits() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_old_server_ends_a_campaign_only_if_no_other_can_answer() {
-    for is_other_old in [false, true] {
-        let pair = Pair::up().await;
-        pair.a.speaks(12);
-        if is_other_old {
-            pair.b.speaks(12);
-        }
-        let clerk = pair.clerk().await;
-        let elected = clerk.request("x").value("a").campaign().await;
-        assert_eq!(elected.is_err(), is_other_old, "{elected:?}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_campaign_ends_if_no_server_speaks_its_protocol() {
     let pair = Pair::up().await;
-    pair.a.speaks(1);
-    pair.b.speaks(1);
+    pair.a.speak_another_protocol();
+    pair.b.speak_another_protocol();
     let clerk = pair.builder().connect_lazily().expect("valid options");
     let ended = timeout(Duration::from_mins(1), clerk.campaign("x")).await;
     assert!(

@@ -10,8 +10,8 @@ use crate::machine::{Command, SessionInfo};
 use crate::service::CallId;
 use crate::types::{LockName, Seq, SessionId};
 
-/// The lowest number that the leader gives to a call. A stateless session whose only call has the
-/// number 0 is a ticket of release 0.3.0: see `abandoned.rs`.
+/// The lowest number that the leader gives to a call. It is not 0, because a read of the grants from
+/// 0 on is a renewal, and not the confirmation of one grant.
 const FIRST_CALL: Seq = Seq(1);
 
 /// The calls in flight of each session, the oldest first.

@@ -123,7 +123,6 @@ impl Engine {
             view: view(),
             limits: &self.limits,
             quotas: &self.quotas,
-            oldest: None,
         };
         self.leader.plan(context, request)
     }

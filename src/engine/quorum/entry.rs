@@ -9,8 +9,8 @@ use crate::machine::{BreakNotes, CLOCK_TOKENS_VERSION, Command};
 use crate::transport::Addr;
 use crate::types::{ClusterId, Digest, MemberId, OpNumber, UnixTime};
 
-/// Begins an entry that older releases cannot read, instead of the number of its variant. The
-/// version that it requires comes next, so the log finds that without decoding the commands.
+/// Begins an entry that requires a protocol version, instead of the number of its variant. The
+/// version comes next, so the log finds that without decoding the commands.
 const REQUIRES: u8 = 0x7f;
 
 /// The body of a log entry. New variants are added at the end: members read logs that older ones
@@ -21,12 +21,13 @@ pub(super) enum Entry {
     Blank,
     /// The members from this entry on.
     Membership(Membership),
-    /// Initializes the state: the cluster id, and the first op number. Only the first such entry
-    /// counts. A leader proposes it whenever the state has no cluster id.
+    /// `ClockedGenesis` of a state whose tokens do not follow the clock yet. Only stored logs have
+    /// this entry.
     Genesis { cluster: ClusterId, base: OpNumber },
     /// Commands of a leader.
     Batch(Batch),
-    /// `Genesis` of a state whose tokens follow the clock.
+    /// Initializes the state: the cluster id, and the first op number. Only the first such entry
+    /// counts. A leader proposes it whenever the state has no cluster id.
     ClockedGenesis { cluster: ClusterId, base: OpNumber },
 }
 
@@ -116,8 +117,7 @@ impl Entry {
             Some(version) => postcard::to_stdvec(&(REQUIRES, version, self)),
             None => postcard::to_stdvec(self),
         };
-        // The notes of breaks follow the entry, where older releases ignore them: those releases
-        // stop reading at the end of the entry.
+        // The format of a command is frozen, so the notes of breaks follow the entry.
         let bytes = match BreakNotes::of(commands) {
             Some(notes) => bytes.and_then(|bytes| postcard::to_extend(&notes, bytes)),
             None => bytes,
@@ -195,9 +195,10 @@ mod tests {
         };
         let noted = entry(Some(BreakNote::new("why", None)));
         let bytes = noted.encode();
-        assert_eq!(Entry::decode(&bytes), Ok(noted));
+        assert_eq!(Entry::decode(&bytes).as_ref(), Ok(&noted));
         assert_eq!(Entry::required_version(&bytes), None);
-        // Releases up to 0.3.0 decode an entry with a plain `from_bytes`.
-        assert_eq!(postcard::from_bytes(&bytes), Ok(entry(None)));
+        // A stored entry may have no notes after it.
+        let stored = postcard::to_stdvec(&noted).expect("it encodes");
+        assert_eq!(Entry::decode(&stored), Ok(entry(None)));
     }
 }

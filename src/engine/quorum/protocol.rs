@@ -90,14 +90,15 @@ pub(super) enum Appended {
 pub(super) struct Candidacy {
     pub(super) vote: Vote,
     pub(super) last: Option<Position>,
-    /// The leader has asked the candidate to take over. Only release 0.1.0 reads this.
+    /// The leader has asked the candidate to take over. Nobody reads this field, but its position
+    /// on the wire is fixed.
     pub(super) ignores_lease: bool,
 }
 
 impl Candidacy {
-    /// A pre-vote for this term is a probe: it changes nothing, and every release replies to it. A
-    /// member "grants" it only to its leader, to report that it cannot connect to that leader. A
-    /// member that is stopping reports no log, as nobody may rely on it (from release 0.8.0 on).
+    /// A pre-vote for this term is a probe: it changes nothing. A member
+    /// "grants" it only to its leader, to report that it cannot connect to that leader. A
+    /// member that is stopping reports no log, as nobody may rely on it.
     pub(super) const PROBE: Term = Term(0);
 
     pub(super) const fn new(term: Term, candidate: MemberId, last: Option<Position>) -> Self {

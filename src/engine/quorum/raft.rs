@@ -381,8 +381,8 @@ impl Consensus {
         leader: Vote,
         file: SnapshotFile,
     ) -> Result<Installed, Unanswered> {
-        // openraft would panic at a snapshot of a later term than its sender's, which a deposed
-        // leader of a release up to 0.11.0 can send.
+        // openraft would panic at a snapshot of a later term than its sender's. A deposed
+        // leader of 0.11.0, which speaks this protocol version too, can send one.
         if file.at().term > leader.term.0 {
             return Err(Unanswered);
         }

@@ -20,13 +20,13 @@ struct Link {
 }
 
 impl Link {
-    fn new(version: u16) -> Self {
-        Self::with_limit(version, 1_024)
+    fn new() -> Self {
+        Self::with_limit(1_024)
     }
 
-    fn with_limit(version: u16, max_in_flight: usize) -> Self {
+    fn with_limit(max_in_flight: usize) -> Self {
         let (near, far) = duplex(MAX_FRAME_BYTES);
-        let (client, running) = Batcher::over(Stream::new(near), version, max_in_flight);
+        let (client, running) = Batcher::over(Stream::new(near), max_in_flight);
         tokio::spawn(running);
         let server = server_transport(Stream::new(far), MAX_REQUEST_BYTES);
         Self { client, server }
@@ -86,7 +86,7 @@ const LOCKED: Result<Answer, Refusal> = Ok(Answer::Call(true));
 
 #[tokio::test]
 async fn small_requests_share_a_batch_that_no_other_request_delays() {
-    let mut link = Link::new(crate::service::Versions::OURS.newest);
+    let mut link = Link::new();
     let all = exchanges(&"x".parse().expect("a name")).into_iter();
     let (small, others): (Vec<_>, Vec<_>) = all.partition(|(it, _)| it.class() == Class::Small);
     let _unanswered: Vec<_> = others.iter().map(|(it, _)| link.ask(it.clone())).collect();
@@ -108,7 +108,7 @@ async fn small_requests_share_a_batch_that_no_other_request_delays() {
 
 #[tokio::test(start_paused = true)]
 async fn a_lone_request_travels_at_once_as_its_own_method() {
-    let mut link = Link::new(BATCHES_SINCE);
+    let mut link = Link::new();
     let begun = Instant::now();
     for name in ["a", "b"] {
         link.ask(lock(name));
@@ -122,7 +122,7 @@ async fn a_lone_request_travels_at_once_as_its_own_method() {
 #[tokio::test]
 async fn batches_fit_the_limits_of_a_server() {
     for (bytes, length) in [(1, MAX_BATCH_REQUESTS), (LockName::MAX_BYTES, 3)] {
-        let mut link = Link::new(BATCHES_SINCE);
+        let mut link = Link::new();
         let client = link.client.clone();
         let request = lock(&"x".repeat(bytes));
         let mut calls: Vec<_> = (0..=length)
@@ -136,7 +136,7 @@ async fn batches_fit_the_limits_of_a_server() {
 
 #[tokio::test]
 async fn a_caller_that_gives_up_affects_no_other() {
-    let mut link = Link::new(BATCHES_SINCE);
+    let mut link = Link::new();
     assert_eq!(
         link.client
             .ask(lock("queued"), without_deadline)
@@ -160,7 +160,7 @@ async fn a_caller_that_gives_up_affects_no_other() {
 
 #[tokio::test(start_paused = true)]
 async fn messages_beyond_the_limit_wait_for_a_response_or_a_cancellation() {
-    let mut link = Link::with_limit(BATCHES_SINCE, 1);
+    let mut link = Link::with_limit(1);
     let mut calls = Vec::new();
     for name in ["answered", "cancelled", "never sent", "last"] {
         calls.push(link.ask(lock(name)));
@@ -184,7 +184,7 @@ async fn messages_beyond_the_limit_wait_for_a_response_or_a_cancellation() {
 #[tokio::test(start_paused = true)]
 async fn among_many_messages_cancellations_wait_for_a_sixteenth_unless_room_is_needed() {
     for (limit, is_full) in [(33, false), (32, true)] {
-        let mut link = Link::with_limit(BATCHES_SINCE, limit);
+        let mut link = Link::with_limit(limit);
         let mut calls = Vec::new();
         for _ in 0..32 {
             calls.push((link.ask(lock("a")), link.message().await.0));
@@ -201,7 +201,7 @@ async fn among_many_messages_cancellations_wait_for_a_sixteenth_unless_room_is_n
 
 #[tokio::test(start_paused = true)]
 async fn a_message_is_cancelled_at_its_deadline() {
-    let mut link = Link::new(BATCHES_SINCE);
+    let mut link = Link::new();
     let mut context = without_deadline();
     let begun = Instant::now();
     context.deadline = std::time::Instant::now() + 60 * SECOND;
@@ -215,10 +215,10 @@ async fn a_message_is_cancelled_at_its_deadline() {
 /// Without the cancellation, a server would keep holding the poll of a clerk that is gone.
 #[tokio::test]
 async fn the_last_client_cancels_what_is_in_flight_and_closes_the_connection() {
-    let mut link = Link::new(BATCHES_SINCE);
+    let mut link = Link::new();
     let reply = link.client.enqueue(&lock("a")).expect("there is room");
     let (id, _) = link.message().await;
-    link.client = Link::new(BATCHES_SINCE).client;
+    link.client = Link::new().client;
     assert_eq!(link.cancelled().await, id);
     assert!(link.server.next().await.is_none());
     assert_eq!(reply.await, Err(Failure::Disconnected));
@@ -226,7 +226,7 @@ async fn the_last_client_cancels_what_is_in_flight_and_closes_the_connection() {
 
 #[tokio::test]
 async fn a_response_of_another_method_is_a_failure() {
-    let mut link = Link::new(BATCHES_SINCE);
+    let mut link = Link::new();
     let call = link.ask(lock("a"));
     let (id, _) = link.message().await;
     link.respond(id, LockServiceResponse::Unlock(Ok(true)))
@@ -237,32 +237,12 @@ async fn a_response_of_another_method_is_a_failure() {
 #[tokio::test]
 async fn answers_of_the_wrong_number_or_type_are_failures() {
     for answers in [vec![LOCKED], vec![LOCKED; 3], vec![Ok(Answer::Done); 2]] {
-        let mut link = Link::new(BATCHES_SINCE);
+        let mut link = Link::new();
         let calls = [link.ask(lock("a")), link.ask(lock("b"))];
         let (id, _) = link.batch().await;
         link.answer(id, answers).await;
         for reply in join_all(calls).await {
             assert_eq!(reply.expect("no panic"), Err(Failure::Disconnected));
         }
-    }
-}
-
-#[tokio::test]
-async fn an_older_server_gets_no_batch() {
-    let mut link = Link::new(BATCHES_SINCE - 1);
-    for _call in [link.ask(lock("a")), link.ask(lock("b"))] {
-        assert_eq!(link.message().await.1.kind(), "Lock");
-    }
-}
-
-#[tokio::test]
-async fn an_older_server_gets_a_plain_poll_for_a_long_one() {
-    let mut all = exchanges(&"x".parse().expect("a name")).into_iter();
-    let long = all.find(|(it, _)| matches!(it, Request::LongPoll { .. }));
-    let (long, _) = long.expect("a long poll");
-    for (version, kind) in [(BATCHES_SINCE - 1, "Poll"), (BATCHES_SINCE, "Batch")] {
-        let mut link = Link::new(version);
-        let _poll = link.ask(long.clone());
-        assert_eq!(link.message().await.1.kind(), kind);
     }
 }

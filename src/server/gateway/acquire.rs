@@ -310,8 +310,8 @@ impl<'a> Acquisition<'a> {
         if !is_full && lock.may_omit_holders() {
             is_full = match self.client.all_holders(self.name).await {
                 Ok(holders) => !self.fits(&holders),
-                // The leader is too old for a scan, or has no room for one. Only the acquire call
-                // can then tell whether the lock is full.
+                // The leader has no room for a scan. Only the acquire call can then tell whether
+                // the lock is full.
                 Err(_) => has_called,
             };
         }

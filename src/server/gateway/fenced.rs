@@ -1,13 +1,14 @@
-//! Emulates the gateway's requests by those of protocol version 12, at the cost of more writes.
+//! Emulates the gateway's requests by those of a clerk, at the cost of more writes.
 //!
-//! This serves during a rolling upgrade, and for a clerk's ticket, whose calls no leader numbers.
+//! This serves a clerk's ticket, whose calls no leader numbers. It also reads the grants if a leader
+//! of 0.14.0 declines to, as it does while a member is down whose version it does not know.
 //!
 //! **Every change is a compare-and-swap.** It is sent with the number that the session's next call
 //! had at the last read, so the machine executes it only if no other call was executed since. The
 //! reply may belong to another call with that number, so only the next read tells the outcome.
 //!
 //! **A grant is reported only after a fence**, which is a call without effect that uses up the
-//! session's next number. An older server withdraws a waiter by `Release`, which also frees a lock
+//! session's next number. The emulation withdraws a waiter by `Release`, which also frees a lock
 //! that was granted after its read. After a fence, that call has been executed, or never will be.
 
 use super::acquire::Acquisition;

@@ -4,7 +4,7 @@ use super::*;
 use crate::service::{FoundEntry, InView, Page, Refusal, Revision};
 use crate::types::{Seq, ServerId, View};
 
-/// An entry as release 0.1.0 serializes it.
+/// An entry in its frozen binary format.
 const RELEASED_BYTES: [u8; 14] = [7, 8, 1, 1, 9, 1, 10, 1, 1, b'n', 0, 0, 0, 0];
 
 fn released_entry() -> QueueEntryInfo {

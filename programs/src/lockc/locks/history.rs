@@ -21,7 +21,7 @@ const LAST_GRANTS: usize = 5;
 /// The answer to `lockc why`.
 pub(in crate::lockc) struct Explanation {
     pub(super) graph: WaitGraph,
-    /// `None` if the servers cannot provide a history, as servers before 0.4.0 cannot.
+    /// `None` if the servers have not provided the history.
     history: Option<History>,
     last_success: Option<Success>,
 }

@@ -103,16 +103,3 @@ async fn a_client_at_the_http_port_is_told_of_that_mistake() {
     assert_eq!(ended.code, Some(69));
     assert!(ended.stdout.contains("--http"), "{ended:?}");
 }
-
-#[tokio::test]
-async fn the_log_names_the_oldest_release_that_can_still_join() {
-    let place = TestDir::new();
-    let mut lockd = place.listening(&["dev"]).await;
-    for (words, release) in [("run --value v x true", "0.2.0"), ("raise-tokens", "0.6.0")] {
-        let ended = Lockc::at(place.list()).words(words).output().await;
-        assert_eq!(ended.code, Some(0), "{ended:?}");
-        lockd
-            .line_with(&format!("servers older than {release} can no longer join"))
-            .await;
-    }
-}

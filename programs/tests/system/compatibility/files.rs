@@ -92,32 +92,18 @@ async fn assert_opens_whole(release: Release) {
     }
 }
 
+/// `scripts/upgrade` shows that 0.14.0 opens the migrated data.
 #[tokio::test]
-async fn an_upgraded_cluster_says_that_its_tokens_lag_until_they_are_raised() {
-    let release = Release::UPGRADED;
-    let mut site = Site::member(release).await;
-    let output = |site: &Site, line| {
-        let ran = site.lockc(line).assert().success();
-        String::from_utf8_lossy(&ran.get_output().stdout).into_owned()
-    };
-    let now = std::time::UNIX_EPOCH.elapsed().expect("a clock").as_secs() * 1_000_000;
-    let token = |site: &Site| -> u64 {
-        let token = output(site, "run fenced -- /usr/bin/printenv LOCK_TOKEN");
-        token.trim().parse().expect("a token")
-    };
-    let recorded = assert_has_released_locks(&site, release).await;
-    assert!(token(&site) < recorded + 1_000_000);
-    assert!(output(&site, "status").contains("Run `lockc raise-tokens`"));
-    output(&site, "raise-tokens");
-    site.restart(&["--config member.toml"]).await;
-    assert!(token(&site) > now);
-    assert!(output(&site, "status --json").contains(r#""tokens_follow_clock": true"#));
-}
-
-#[tokio::test]
-async fn released_data_whose_tokens_follow_the_clock_keeps_that() {
-    for release in Release::all().take(1).chain([Release::RAISED]) {
-        let site = Site::member(release).await;
+async fn the_first_grant_on_data_from_before_0_6_0_has_a_token_that_follows_the_clock() {
+    for release in [Release::FIRST, Release::UPGRADED] {
+        let now = std::time::UNIX_EPOCH.elapsed().expect("a clock").as_secs() * 1_000_000;
+        let mut site = Site::member(release).await;
+        assert!(assert_has_released_locks(&site, release).await < now - 1_000_000);
+        let ran = site.lockc("run fenced -- printenv LOCK_TOKEN").assert();
+        let token = String::from_utf8_lossy(&ran.get_output().stdout);
+        assert!(token.trim().parse::<u64>().expect("a token") > now);
+        site.restart(&["--config member.toml"]).await;
+        assert_has_released_locks(&site, release).await;
         let status = site.send("admin", "GET /api/v1/status", "", "").await;
         let status: Value = serde_json::from_str(&status.body).expect("JSON");
         assert_eq!(status["tokens_follow_clock"], true);

@@ -1,4 +1,4 @@
-//! No released command, option, variable, metric or route disappears.
+//! No command, option, variable, metric or route of 0.14.0 disappears.
 
 use std::collections::BTreeSet;
 
@@ -10,16 +10,6 @@ use super::release::Release;
 use super::site::Site;
 use crate::support::group::{Group, TIMEOUT};
 use crate::support::lockc::LOCKC;
-
-/// Returns the lines of a fixture in any release.
-fn all_lines(name: &str) -> BTreeSet<String> {
-    let text: String = Release::all().map(|it| it.fixture(name)).collect();
-    text.lines().map(str::to_owned).collect()
-}
-
-fn latest() -> Release {
-    Release::all().next().expect("a release")
-}
 
 fn help(command: &str) -> String {
     let mut words = command.split(' ');
@@ -59,23 +49,23 @@ fn options(help: &str) -> BTreeSet<String> {
 #[test]
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
 fn every_released_command_has_its_options_and_variables() {
-    for line in all_lines("commands.txt") {
+    for line in Release::PROMISED.fixture("commands.txt").lines() {
         let (command, released) = line.split_once(": ").expect("options");
         let now = options(&help(command));
         for option in released.split(' ') {
             assert!(now.contains(option), "`{command}` has lost {option}");
         }
     }
-    // The help does not list the alias `--record-ttl`. This call still checks the alias, because an
-    // unknown option before `--help` is an error.
-    help("lockd primary --record-ttl 1m");
 }
 
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 async fn every_released_metric_has_its_type_and_labels() {
     let mut metrics = String::new();
-    for site in [Site::pair(latest()).await, Site::member(latest()).await] {
+    for site in [
+        Site::pair(Release::PROMISED).await,
+        Site::member(Release::PROMISED).await,
+    ] {
         site.lockc("lock a").assert().success();
         metrics += &site.metrics().await;
     }
@@ -89,7 +79,7 @@ async fn every_released_metric_has_its_type_and_labels() {
         metrics.contains("{peer=")
     })
     .await;
-    for line in all_lines("metrics.txt") {
+    for line in Release::PROMISED.fixture("metrics.txt").lines() {
         let words: Vec<_> = line.split(' ').collect();
         let name = words[0];
         let kind = words[1];
@@ -127,9 +117,9 @@ fn parameters<'a>(api: &'a Value, route: &'a Value) -> BTreeSet<&'a str> {
 
 #[tokio::test]
 async fn every_released_route_has_its_parameters() {
-    let site = Site::pair(latest()).await;
+    let site = Site::pair(Release::PROMISED).await;
     let api = site.json("GET /openapi.json", "", "").await;
-    for line in all_lines("routes.txt") {
+    for line in Release::PROMISED.fixture("routes.txt").lines() {
         let words: Vec<_> = line.split(' ').collect();
         let route = &api["paths"][words[1]][words[0]];
         let now = parameters(&api, route);
@@ -140,7 +130,7 @@ async fn every_released_route_has_its_parameters() {
 
 #[tokio::test]
 async fn every_released_route_replies() {
-    let site = Site::pair(latest()).await;
+    let site = Site::pair(Release::PROMISED).await;
     let opened = site.json("POST /v1/sessions", "", "lease=1h&name=me").await;
     assert_eq!(opened["lease_seconds"], 3600);
     let session = opened["session"].as_str().expect("a secret");

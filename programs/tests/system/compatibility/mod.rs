@@ -1,11 +1,11 @@
-//! What each release wrote and offered keeps working.
+//! What each release has stored opens whole, and what 0.14.0 offers keeps working.
 //!
 //! `record.py` made the fixtures in each release's directory by running that release. They never
 //! change: if a test here fails, the build has broken a promise of `docs/compatibility.md`.
 
 mod clients;
-mod features;
 mod files;
 mod interface;
+mod leader;
 mod release;
 mod site;

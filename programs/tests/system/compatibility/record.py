@@ -13,9 +13,6 @@ FIXTURES has pair.toml, member.toml and access.toml, which the release must acce
     routes.txt     each route of the HTTP API, with its parameters
     preface.txt    the bytes with which its client opens a connection, in hexadecimal
     messages.txt   the lines of its tests/formats.txt that clients send and receive
-
-With the fixtures of an earlier release as a fourth argument, it upgrades their data instead. The
-first four files go to `upgraded` in FIXTURES, and after `lockc raise-tokens` to `raised`.
 """
 
 from __future__ import annotations
@@ -35,7 +32,6 @@ from typing import Any
 
 PROGRAMS, FIXTURES = (Path(argument).resolve() for argument in sys.argv[1:3])
 COMMIT, SOURCE = sys.argv[3], Path(__file__).resolve().parent
-EARLIER = Path(sys.argv[4]).resolve() if sys.argv[4:] else None
 ENVIRONMENT = {"PATH": f"{PROGRAMS}:/usr/bin:/bin", "LOCK_SERVERS": "unix:a,unix:b,unix:c"}
 cleanup = contextlib.ExitStack()
 
@@ -184,32 +180,21 @@ def record_cluster() -> set[str]:
     for other in json.loads(run("lockc members list --json"))["members"]:
         if other["member"] != kept:
             run(f"lockc members remove {other['member']}")
-    save_data(member, sessions, ".")
+    save_data(member, sessions)
     return found
 
 
-def record_upgrade(earlier: Path) -> None:
-    run(f"tar -xzf '{earlier}/data.tar.gz'")
-    sessions = (earlier / "sessions.txt").read_text().splitlines()
-    for stage, command in [("upgraded", "ls"), ("raised", "raise-tokens")]:
-        member = start("lockd --config member.toml")
-        run(f"lockc {command}")
-        sessions += take_locks(stage, "http")
-        save_data(member, sessions, stage)
-
-
-def save_data(member: subprocess.Popen[bytes], sessions: list[str], folder: str) -> None:
+def save_data(member: subprocess.Popen[bytes], sessions: list[str]) -> None:
     """Kills the only member, and saves its data."""
     names = [lock["name"] for lock in json.loads(run("lockc ls --json"))["locks"]]
     locks = [json.loads(run(f"lockc show --json '{name}'")) for name in names]
     export = run("lockc jobs export")
     member.kill()
     member.wait()
-    (FIXTURES / folder).mkdir(exist_ok=True)
-    run(f"tar --numeric-owner -czf '{FIXTURES / folder}/data.tar.gz' data")
-    write(f"{folder}/locks.jsonl", [json.dumps(lock) for lock in locks])
-    write(f"{folder}/jobs.json", export.splitlines())
-    write(f"{folder}/sessions.txt", sessions)
+    run(f"tar --numeric-owner -czf '{FIXTURES}/data.tar.gz' data")
+    write("locks.jsonl", [json.dumps(lock) for lock in locks])
+    write("jobs.json", export.splitlines())
+    write("sessions.txt", sessions)
 
 
 def record_pair() -> set[str]:
@@ -226,10 +211,6 @@ def main() -> None:
     for file in FIXTURES.glob("*.toml"):
         Path(file.name).write_text(file.read_text().replace("[1001]", f"[{os.getuid()}]"))
     run("lockc --servers localhost:1,localhost:2 cert init tls && lockc cert revoke tls client")
-    if EARLIER:
-        with cleanup:
-            record_upgrade(EARLIER)
-        return
     write("commands.txt", [*commands("lockd"), *commands("lockc")])
     write("preface.txt", [preface()])
     write("messages.txt", messages())

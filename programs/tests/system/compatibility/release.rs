@@ -8,6 +8,12 @@ use std::path::{Path, PathBuf};
 pub(super) struct Release(&'static str);
 
 impl Release {
+    /// The release whose clients, options, metrics and routes keep working.
+    pub(super) const PROMISED: Self = Self("0.14.0");
+
+    /// Its data has format 2, and its tokens do not follow the clock.
+    pub(super) const FIRST: Self = Self("0.1.0");
+
     /// A cluster of 0.5.0 that 0.6.0 has upgraded. Its tokens do not follow the clock.
     pub(super) const UPGRADED: Self = Self("0.6.0/upgraded");
 

@@ -128,7 +128,7 @@ async fn a_release_without_a_common_version_is_refused_and_both_sides_know_all_v
     let pair = Pair::start(processes()).await;
     let Versions { oldest, newest } = Versions::OURS;
     for (hello, theirs) in [
-        (&b"lockserv\0\x01"[..], "version 1"),
+        (b"lockserv\0\x12\0\x0b", "versions 11 to 18"),
         (b"lockserv\xff\xff\xff\xfe", "versions 65534 to 65535"),
     ] {
         let mut stream = connect(pair.front(A).addr()).await;
@@ -149,16 +149,6 @@ async fn a_release_without_a_common_version_is_refused_and_both_sides_know_all_v
         logs(&pair, A, &line).await;
     }
     serves_an_honest_clerk(&pair).await;
-}
-
-#[tokio::test]
-async fn the_log_tells_when_an_older_release_connects() {
-    let pair = Pair::start(processes()).await;
-    let mut stream = connect(pair.front(A).addr()).await;
-    let hello = [&b"lockserv\0\x0b"[..], &[0; 10]].concat();
-    stream.write_all(&hello).await.expect("it reads");
-    let line = "an older release connected, with version 11 of the protocol";
-    logs(&pair, A, line).await;
 }
 
 #[tokio::test]

@@ -1,9 +1,6 @@
 //! Procedures in which the servers forget their state, or a part of it.
 
-use std::process::Command;
 use std::time::Duration;
-
-use lockservice_test_support::skip::skip;
 
 use super::application::Application;
 use super::site::{CLUSTER, PAIR, Site};
@@ -63,23 +60,15 @@ async fn a_restore_from_a_cold_backup() {
 
 #[tokio::test]
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
-async fn a_listing_is_put_back_by_an_import_and_by_the_released_script() {
+async fn a_listing_is_put_back_by_an_import() {
     let mut site = Site::start(PAIR).await;
     let mut application = run_and_save(&site).await;
-    for restore in [
-        "lockc jobs import locks.json",
-        include_str!("restore-0.6.0.sh"),
-    ] {
-        if restore.contains("jq") && Command::new("jq").arg("--version").output().is_err() {
-            return skip("the released script needs jq");
-        }
-        site.sh("lockc ls --json > locks.json");
-        site.kill_all();
-        site.start_all().await;
-        site.sh(restore);
-        application.fence = 0;
-        application.check(&site);
-    }
+    site.sh("lockc ls --json > locks.json");
+    site.kill_all();
+    site.start_all().await;
+    site.sh("lockc jobs import locks.json");
+    application.fence = 0;
+    application.check(&site);
 }
 
 #[tokio::test]

@@ -78,7 +78,7 @@ impl Occasion {
             (Remember::For(time), _) => time,
             (Remember::Default, Self::Key(_)) => day,
             (Remember::Default, &Self::Period(length)) if length > day => 2 * length,
-            // The default is capped at a day, which servers of every release support.
+            // The default is capped at a day, so that the record needs no value.
             (Remember::Default, &Self::Period(length)) => day.min(length + length.max(LEAST_SKEW)),
         };
         Lifetime::new(time).ok_or(OnceError::InvalidRemember(time))

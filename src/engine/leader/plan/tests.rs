@@ -18,7 +18,6 @@ struct Fixture {
     id: CallId,
     limits: Limits,
     quotas: QuotaTable,
-    oldest: Option<PeerVersion>,
 }
 
 impl Fixture {
@@ -41,7 +40,6 @@ impl Fixture {
             },
             limits: Limits::default(),
             quotas: QuotaTable::default(),
-            oldest: None,
         }
     }
 
@@ -52,7 +50,6 @@ impl Fixture {
             view: View::first(ServerId::A),
             limits: &self.limits,
             quotas: &self.quotas,
-            oldest: self.oldest,
         };
         let mut leader = Leader::<()>::new(&self.opened, Duration::from_mins(1), context.now);
         match leader.plan(context, request) {
@@ -94,30 +91,12 @@ fn value(bytes: usize) -> LockValue {
 }
 
 #[test]
-fn a_feature_waits_for_the_oldest_server_until_its_first_use() {
+fn the_first_value_marks_the_state_with_its_version() {
     let mut leader = Fixture::new();
-    let server = Outdated::Server(ServerId::B);
-    let speaks = |version| Some(PeerVersion { server, version });
-    leader.oldest = speaks(12);
-    assert_eq!(leader.acquire(LockMode::Shared, 1, None), Ok(()));
-    assert_eq!(
-        leader.acquire(LockMode::Shared, 2, None),
-        Err(server.into())
-    );
-    assert_eq!(
-        leader.acquire(LockMode::Shared, 1, Some(0)),
-        Err(server.into())
-    );
-    assert_eq!(leader.set_value(0, 1), Err(server.into()));
-
-    leader.oldest = speaks(13);
     assert_eq!(leader.acquire(LockMode::Shared, 1, None), Ok(()));
     assert_eq!(leader.machine.required_version(), None);
     assert_eq!(leader.set_value(0, 1), Ok(()));
     assert_eq!(leader.machine.required_version(), Some(13));
-
-    leader.oldest = speaks(12);
-    assert_eq!(leader.set_value(0, 2), Ok(()));
 }
 
 #[test]

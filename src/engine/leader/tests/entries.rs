@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::*;
 use crate::engine::leader::reported::ReportedGrants;
-use crate::service::{EntryChange, HoldingState, Outdated, PeerVersion};
+use crate::service::{EntryChange, HoldingState};
 use crate::types::LockName;
 
 /// A holder of "job", and a session of the gateway with a lease of an hour.
@@ -84,20 +84,6 @@ impl Gateway {
         }
     }
 
-    /// Plans a request while the oldest server speaks `version`.
-    fn plan_beside(&mut self, version: u16, request: &Request) -> Plan {
-        let server = Outdated::Server(ServerId::B);
-        let context = PlanContext {
-            now: at(10),
-            machine: &self.engine.machine,
-            view: view(),
-            limits: &self.engine.limits,
-            quotas: &self.engine.quotas,
-            oldest: Some(PeerVersion { server, version }),
-        };
-        self.engine.leader.plan(context, request)
-    }
-
     fn find(&self) -> Request {
         Request::FindEntry {
             client: self.id.client,
@@ -147,11 +133,6 @@ fn acquires_of_distinct_locks_are_in_flight_together() {
     let mut gateway = Gateway::new();
     let requests = ["a", "b", "c"].map(|lock| gateway.acquire(lock, false));
     for command in requests.map(|request| gateway.engine.propose(at(0), &request)) {
-        assert_eq!(
-            command.required_version(),
-            None,
-            "a rollback stays possible"
-        );
         gateway.engine.apply(at(0), &command).expect("granted");
     }
     assert_eq!(gateway.reported(), 3);
@@ -184,9 +165,8 @@ fn a_withdrawal_that_arrives_after_the_grant_changes_nothing() {
 
 #[test]
 fn a_grant_that_an_acquire_may_have_returned_is_not_declined() {
-    let reports: [fn(&mut Gateway); 3] = [
+    let reports: [fn(&mut Gateway); 2] = [
         |gateway| drop(gateway.read(&gateway.confirm())),
-        |gateway| drop(gateway.plan_beside(14, &gateway.find())),
         |Gateway { engine, .. }| {
             engine.leader = Leader::new(&engine.machine, Duration::from_hours(1), at(10));
         },
@@ -215,7 +195,7 @@ fn a_grant_that_only_a_renewal_has_shown_is_declined() {
     drop(gateway.read(&gateway.confirm()));
     gateway.free_job();
     assert_eq!(gateway.reported(), 1);
-    drop(gateway.plan_beside(15, &gateway.find()));
+    drop(gateway.read(&gateway.find()));
     let withdrawn = gateway.engine.run(at(10), &gateway.decline(false));
     assert_eq!(withdrawn, Ok(Answer::Call(true)));
 }
@@ -282,7 +262,7 @@ fn a_grant_is_reported_once_its_withdrawal_was_rejected() {
 }
 
 #[test]
-fn the_fence_of_an_older_gateway_neither_takes_the_leaders_number_nor_hides_a_grant() {
+fn the_fence_of_a_gateway_neither_takes_the_leaders_number_nor_hides_a_grant() {
     for fence_is_first in [true, false] {
         let mut gateway = Gateway::new();
         let fence = Request::Release {
@@ -316,26 +296,6 @@ fn a_waiter_that_is_granted_another_lock_at_once_keeps_it_in_silence() {
         .run(at(1), &gateway.acquire("a", false))
         .expect("granted");
     assert_eq!(gateway.engine.expire(at(60)), []);
-}
-
-#[test]
-fn grants_are_promised_only_if_every_server_speaks_version_15() {
-    for (version, is_promised) in [(14, false), (15, true)] {
-        let mut gateway = Gateway::new();
-        let Plan::Read(Ok(Answer::Grants(page))) = gateway.plan_beside(version, &gateway.grants())
-        else {
-            panic!("not read");
-        };
-        assert_eq!(page.is_some(), is_promised);
-    }
-}
-
-#[test]
-fn a_withdrawal_becomes_a_release_only_for_an_older_server() {
-    let gateway = Gateway::new();
-    let withdraw = gateway.change(EntryChange::Withdraw);
-    assert_eq!(withdraw.clone().relayed_in(15), withdraw);
-    assert!(matches!(withdraw.relayed_in(14), Request::Release { .. }));
 }
 
 #[test]

@@ -9,7 +9,6 @@ use crate::engine::quorum::protocol::{
 use crate::engine::quorum::tests::fixtures::Member;
 use crate::rpc::{Batcher, Purpose, dial, without_deadline};
 use crate::server::simulated::SimulatedDisk;
-use crate::service::Versions;
 use crate::transport::{Addr, MemoryNetwork, Network};
 use crate::types::{MemberId, Term};
 
@@ -28,7 +27,7 @@ async fn a_member_cannot_lead_or_stand_in_the_name_of_another() {
         Purpose::Member { from, to, cluster },
     )
     .await;
-    let (client, dispatch) = Batcher::over(stream.unwrap(), Versions::OURS.newest, 1);
+    let (client, dispatch) = Batcher::over(stream.unwrap(), 1);
     tokio::spawn(dispatch);
     let client = ConsensusClient::from(client);
     for (candidate, expected) in [(MemberId(3), Some(Unanswered)), (from, None)] {

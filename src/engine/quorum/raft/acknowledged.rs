@@ -3,7 +3,7 @@
 //! openraft assumes that a follower's log never reverts, and would stop the leader.
 //!
 //! A conflict proves a loss only if the entry was acknowledged before the request was sent. A
-//! pipelined request may have overtaken the one with that entry, as at followers of release 0.6.0.
+//! pipelined request may have overtaken the one with that entry.
 
 use std::sync::{Arc, Mutex};
 

@@ -320,8 +320,13 @@ impl NetSnapshot<Types> for Member {
             link.client().await.map_err(unreachable)?;
             let last = snapshot.meta.last_log_id.map(|at| at.index);
             let _in_flight = self.sent_snapshots.begin(self.id, last);
-            let meta = (&snapshot.meta).into();
-            snapshot::send(link, vote.into(), meta, snapshot.snapshot).await
+            snapshot::send(
+                link,
+                vote.into(),
+                &(&snapshot.meta).into(),
+                snapshot.snapshot,
+            )
+            .await
         };
         tokio::select! {
             biased;

@@ -9,7 +9,6 @@ use crate::engine::quorum::entry::{Entry, Membership};
 use crate::engine::quorum::protocol::{Append, Appended, ConsensusClient, Position, Vote};
 use crate::engine::quorum::tests::fixtures::{Member, TIMEOUT, cluster};
 use crate::rpc::{Batcher, Purpose, dial, without_deadline};
-use crate::service::Versions;
 use crate::testkit::wait_within;
 use crate::types::Term;
 
@@ -193,7 +192,7 @@ async fn a_leader_completes_the_joint_consensus_that_an_older_release_has_begun(
             cluster,
         };
         let stream = dial(&*network, &member.address, purpose).await.unwrap();
-        let (client, dispatch) = Batcher::over(stream, Versions::OURS.newest, 1);
+        let (client, dispatch) = Batcher::over(stream, 1);
         tokio::spawn(dispatch);
         let client = ConsensusClient::from(client);
         let appended = client.append(without_deadline(), append.clone()).await;

@@ -8,7 +8,7 @@ use crate::engine::quorum::link::Client;
 use crate::engine::quorum::protocol::{Candidacy, Position};
 use crate::engine::quorum::tests::fixtures::{Member, cluster};
 use crate::protocol::{SessionTerms, connect};
-use crate::rpc::{Batcher, Purpose, dial_for_relay, without_deadline};
+use crate::rpc::{Batcher, Purpose, dial, without_deadline};
 use crate::service::Refusal;
 use crate::transport::Network;
 use crate::types::{ClientId, ClusterId, Lease, MemberId, Term};
@@ -20,9 +20,9 @@ async fn win_vote(network: &dyn Network, cluster: ClusterId, voter: &Member, can
         to: voter.id,
         cluster,
     };
-    let dialed = dial_for_relay(network, &voter.address, purpose).await;
-    let (stream, version) = dialed.unwrap();
-    let (batcher, dispatch) = Batcher::over(stream, version, 1);
+    let dialed = dial(network, &voter.address, purpose).await;
+    let stream = dialed.unwrap();
+    let (batcher, dispatch) = Batcher::over(stream, 1);
     tokio::spawn(dispatch);
     let last = Position {
         term: Term(99),

@@ -15,7 +15,6 @@ use crate::engine::quorum::protocol::{
 use crate::engine::quorum::tests::fixtures::{Log, Member, cluster};
 use crate::machine::{Command, Machine};
 use crate::rpc::{Batcher, Purpose, dial, without_deadline};
-use crate::service::Versions;
 use crate::transport::Network;
 use crate::types::{ClusterId, MemberId, OpNumber, ServerId, Term, UnixTime};
 
@@ -47,7 +46,7 @@ impl Follower {
             cluster,
         };
         let stream = dial(&*network, &member.address, purpose).await.unwrap();
-        let (client, dispatch) = Batcher::over(stream, Versions::OURS.newest, 1);
+        let (client, dispatch) = Batcher::over(stream, 1);
         tokio::spawn(dispatch);
         let follower = Self {
             network,

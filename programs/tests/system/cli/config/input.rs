@@ -51,21 +51,6 @@ async fn whitespace_around_a_value_is_ignored_except_in_a_path() {
 }
 
 #[tokio::test]
-async fn the_former_name_of_a_variable_counts_unless_the_new_one_is_set() {
-    let place = TestDir::new("");
-    for (new, is_used) in [("", true), ("1m", false)] {
-        let mut lockd = place.lockd(&["check", "primary"]);
-        lockd.envs([("LOCK_RECORD_TTL", "soon"), ("LOCK_SESSION_TTL", new)]);
-        let (_, said) = Program::start(lockd).rest().await;
-        assert_eq!(
-            said.contains("'soon' for '--session-ttl"),
-            is_used,
-            "{said}"
-        );
-    }
-}
-
-#[tokio::test]
 async fn an_empty_list_of_isolation_addresses_means_none() {
     for (config, expected) in [
         ("role = 'primary'\nisolation-address = []", 0),

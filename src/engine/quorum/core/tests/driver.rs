@@ -6,8 +6,8 @@ use super::world::{id, settings};
 use super::*;
 use crate::config::{MAX_PAYLOAD_BYTES, Quotas};
 use crate::engine::quorum::entry::Membership;
-use crate::service::{AcquireAttributes, Outdated, Quota, Versions};
-use crate::types::{ClientId, IdentityHash, LockValue, MemberId, Retention, Seq, Token};
+use crate::service::Quota;
+use crate::types::{ClientId, IdentityHash, Retention, Seq, Token};
 
 #[test]
 fn a_member_leads_from_its_first_entry_until_it_is_deposed() {
@@ -56,32 +56,26 @@ fn the_first_leader_proposes_its_genesis() {
 }
 
 #[test]
-fn a_new_clusters_tokens_follow_the_clock_unless_a_member_turns_out_to_be_too_old() {
-    let proposal = |core: &mut Core<()>, millis, input| {
-        let mut effects = Vec::new();
-        let now = Now(Duration::from_millis(millis));
-        core.step(now, input, &mut effects).expect("no fault");
-        effects.into_iter().find_map(|effect| match effect {
-            Effect::Propose { entry, .. } => Some(Entry::required_version(&entry)),
-            _ => None,
-        })
-    };
-    // Each case has the oldest version that is seen, the members that stay unseen, the time of the
-    // proposal, and the version that the proposal requires.
-    for (oldest, unseen, millis, required) in [
-        (16, 0, 20, Some(16)),
-        (15, 0, 20, None),
-        (16, 1, 4_000, Some(16)),
-    ] {
-        let core = &mut Core::new(settings(A));
-        let term = Term(1);
-        let entry = Entry::Blank.encode();
-        core.set_unseen_members(Now::default(), 1);
-        assert_eq!(proposal(core, 0, Input::Elected { term }), None);
-        assert_eq!(proposal(core, 0, Input::Committed { term, entry }), None);
-        core.set_oldest_seen(Some(oldest));
-        core.set_unseen_members(Now::default(), unseen);
-        assert_eq!(proposal(core, millis, Input::Wake), Some(required));
+fn the_tokens_of_a_new_cluster_follow_the_clock() {
+    assert!(World::begun_by(A).core(B).machine().tokens_follow_clock());
+}
+
+#[test]
+fn the_tokens_of_a_stored_state_follow_the_clock_even_if_the_first_batch_is_rejected() {
+    for is_rejected in [false, true] {
+        let mut world = World::new();
+        world.elect(A);
+        let cluster = ClusterId(77);
+        let base = OpNumber(1);
+        world.append(&Entry::Genesis { cluster, base });
+        world.commit();
+        assert!(!world.core(B).machine().tokens_follow_clock());
+        if is_rejected {
+            world.reject_last(A);
+            world.open_leased(A, LEASE);
+        }
+        world.settle();
+        assert!(world.core(B).machine().tokens_follow_clock());
     }
 }
 
@@ -115,22 +109,8 @@ fn the_leaders_clock_is_replicated_before_a_grant_also_if_it_is_set_back() {
 }
 
 #[test]
-fn the_leader_refuses_by_the_oldest_release_and_by_the_quotas_that_it_is_told() {
-    let mut world = World::begun_in(Versions::OURS.oldest, A);
-    let (session, seq) = world.open_leased(A, LEASE);
-    let server = Outdated::Member(MemberId(2));
-    let version = Versions::OURS.oldest;
-    let oldest = PeerVersion { server, version };
-    world.core(A).set_oldest(Some(oldest));
-    let attributes = AcquireAttributes {
-        value: LockValue::new("v").ok(),
-        ..AcquireAttributes::default()
-    };
-    let acquire = Request::acquire(id(session, seq), name("x"), exclusive(), attributes);
-    let with_value = world.request(A, acquire);
-    world.settle();
-    assert_eq!(world.answer(with_value), Some(Err(server.into())));
-
+fn the_leader_refuses_by_the_quotas_that_it_is_told() {
+    let mut world = World::begun_by(A);
     let quotas = Quotas {
         sessions: Some(NonZeroU32::MIN),
         ..Quotas::default()
@@ -146,40 +126,6 @@ fn the_leader_refuses_by_the_oldest_release_and_by_the_quotas_that_it_is_told() 
     });
     let quota = Resource::Quota(Quota::Sessions(NonZeroU32::MIN));
     assert_eq!(second, Some(Err(Refusal::Overloaded(quota))));
-}
-
-#[test]
-fn an_unseen_member_is_reported_as_outdated_only_after_four_seconds() {
-    let mut world = World::begun_in(Versions::OURS.oldest, A);
-    let (session, seq) = world.open_leased(A, LEASE);
-    let server = Outdated::Member(MemberId(2));
-    let version = Versions::OURS.oldest;
-    let oldest = PeerVersion { server, version };
-    world.core(A).set_oldest(Some(oldest));
-    let not_ready = Refusal::NotReady;
-    let outdated = server.into();
-    // Each step has the milliseconds that pass, the number of unseen members after that, and the
-    // expected refusal.
-    let steps = [
-        (0, 2, not_ready),
-        (3_999, 2, not_ready),
-        (1, 2, outdated),
-        (0, 1, outdated),
-        (0, 2, not_ready),
-    ];
-    for (millis, unseen, refusal) in steps {
-        world.stop_for(Duration::from_millis(millis));
-        let now = world.now();
-        world.core(A).set_unseen_members(now, unseen);
-        let attributes = AcquireAttributes {
-            value: LockValue::new("v").ok(),
-            ..AcquireAttributes::default()
-        };
-        let acquire = Request::acquire(id(session, seq), name("x"), exclusive(), attributes);
-        let with_value = world.request(A, acquire);
-        world.settle();
-        assert_eq!(world.answer(with_value), Some(Err(refusal)), "at {now:?}");
-    }
 }
 
 #[test]

@@ -15,14 +15,11 @@ use crate::engine::leader::LeaderEvent;
 use crate::engine::quorum::core::{Core, Effect, Genesis, Input, Reply, Settings, VIEW};
 use crate::engine::quorum::entry::{Entry, Round};
 use crate::engine::{Now, QuotaTable};
-use crate::service::{
-    Acquired, Answer, CallId, Refusal, Request, Revision, SessionTerms, Verb, Versions,
-};
+use crate::service::{Acquired, Answer, CallId, Refusal, Request, Revision, SessionTerms, Verb};
 use crate::types::{ClientId, ClusterId, Lease, OpNumber, Seq, SessionId, Term};
 
 pub(super) fn settings(member: usize) -> Settings {
     Settings {
-        oldest: None,
         session_time_to_live: Duration::from_mins(10),
         limits: Limits::default(),
         quotas: QuotaTable::default(),
@@ -83,13 +80,7 @@ impl World {
 
     /// A cluster that `leader` has begun, and a session with a lease.
     pub(super) fn begun_by(leader: usize) -> Self {
-        Self::begun_in(Versions::OURS.newest, leader)
-    }
-
-    /// The same, in a cluster whose oldest member had `version` at its start.
-    pub(super) fn begun_in(version: u16, leader: usize) -> Self {
         let mut world = Self::new();
-        world.core(leader).set_oldest_seen(Some(version));
         world.elect(leader);
         world.settle();
         world.session = world.open_leased(leader, LEASE * 1_000).0;

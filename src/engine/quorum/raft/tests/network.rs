@@ -161,11 +161,8 @@ impl Consensus for Recorder {
         Err(Unanswered)
     }
 
-    /// As release 0.1.0 does, it takes one part at a time.
     async fn install(self, _: Context, part: SnapshotPart) -> Result<Installed, Unanswered> {
-        let Ok(_turn) = self.turns.try_acquire() else {
-            return Ok(Installed::Unexpected);
-        };
+        let _turn = self.turns.acquire().await;
         sleep(self.pace).await;
         Ok(if part.is_last {
             Installed::Done(part.leader)
@@ -224,7 +221,7 @@ async fn a_member_behind_a_slow_network_gets_the_log() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_that_rejects_pipelined_parts_gets_the_snapshot() {
+async fn a_member_that_takes_one_part_at_a_time_gets_the_snapshot() {
     let store = SnapshotStore::open(Arc::new(SimulatedDisk::default())).expect("it is empty");
     let mut file = store.begin(LogPosition::default(), &[]).expect("it writes");
     (0..5).for_each(|chunk| file.push(&[chunk]).expect("it writes"));
@@ -239,7 +236,6 @@ async fn a_member_that_rejects_pipelined_parts_gets_the_snapshot() {
     assert_eq!(sent.await.expect("it is installed").vote, vote);
 }
 
-/// Followers of release 0.6.0 reorder appends under load.
 #[tokio::test(start_paused = true)]
 async fn a_member_is_blamed_for_lost_entries_but_not_for_reordered_appends() {
     let errors = Log::record(Level::ERROR);

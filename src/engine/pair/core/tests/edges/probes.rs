@@ -1,7 +1,6 @@
 //! When a server probes, and what it learns from a probe in either direction.
 
 use super::*;
-use crate::types::Token;
 
 /// What `server` does about `peer` in a probe that it gets, and in the answer to one of its own.
 fn in_both_directions(
@@ -102,18 +101,4 @@ fn a_probe_in_either_direction_tells_that_both_servers_have_retired() {
     for effects in in_both_directions(world, A, peer) {
         assert!(has(&effects, &Event::BothRetired { locks: 1 }));
     }
-}
-
-#[test]
-fn a_peer_that_is_too_old_for_the_state_is_an_obstacle_until_it_is_gone() {
-    let mut world = World::new().whole();
-    let raise = Request::RaiseTokens { above: Token(1) };
-    world.answer(A, raise).expect("an answer");
-    let theirs = world.core(A).required_version().expect("a version") - 1;
-    world.core_mut(A).set_peer_version(Some(theirs));
-    let restarted = ProbeResult::Answered(World::says(PeerState::Starting));
-    end_probe(&mut world, A, restarted);
-    assert_eq!(world.status(A).obstacle, Some(Obstacle::Version { theirs }));
-    end_probe(&mut world, A, ProbeResult::Refused);
-    assert_eq!(world.status(A).obstacle, None);
 }
