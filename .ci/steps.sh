@@ -72,7 +72,8 @@ check_as_root() {
 
 check_features() {
     local features
-    for features in "${FEATURES[@]}"; do
+    # Only a build with `internals` reports dead code.
+    for features in "${FEATURES[@]}" internals,tls internals,server; do
         cargo clippy --locked --package lockservice --lib --features "$features" -- -D warnings
     done
 }
@@ -382,7 +383,7 @@ public_api() {
     # rustdoc's JSON omits what is re-exported from a hidden module, but not from a private one.
     rm -rf "$root/source" && mkdir "$root/source"
     cp -r Cargo.* benches examples fuzz programs src tests "$root/source"
-    sed -z 's/#\[doc(hidden)]\npub mod/mod/g' src/lib.rs >"$root/source/src/lib.rs"
+    sed -z 's/#\[doc(hidden)]\npub mod service/mod service/' src/lib.rs >"$root/source/src/lib.rs"
     nightly_rustdoc --manifest-path "$root/source/Cargo.toml" --target-dir "$target" \
         --features "$PUBLIC_FEATURES" -- -Z unstable-options --output-format json --cap-lints allow
     # Without the variable, the tool warns that it needs a nightly toolchain.
@@ -420,6 +421,7 @@ step() {
         platforms) check_platforms ;;
         spelling) check_spelling ;;
         features) check_features ;;
+        application) scripts/check-application ;;
         minimal-versions) scripts/check-minimal-versions ;;
         providers) check_providers ;;
         package) check_package ;;

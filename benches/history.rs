@@ -7,9 +7,10 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
-use lockservice::config::Limits;
+use lockservice::inspect::LockMode;
 use lockservice::machine::{Command, HistorySettings, Machine};
-use lockservice::service::{AcquireOptions, CallId, LockMode, SessionTerms};
+use lockservice::protocol::{AcquireOptions, CallId, SessionTerms};
+use lockservice::server::Limits;
 use lockservice::types::{ClientId, Lease, LockName, Seq, ServerId, SessionId, UnixTime};
 
 /// The number of steps in which the grants are made. The memory is read after each step.

@@ -7,8 +7,10 @@ use std::hint::black_box;
 
 use criterion::{BatchSize, BenchmarkId, Criterion, criterion_group, criterion_main};
 use lockservice::config::MAX_PAYLOAD_BYTES;
+use lockservice::inspect::LockMode;
 use lockservice::machine::{Command, Machine, Outcome, SnapshotReceiver};
-use lockservice::service::{AcquireOptions, CallId, LockMode, SessionTerms, Verb};
+use lockservice::protocol::{AcquireOptions, CallId, SessionTerms};
+use lockservice::testkit::Verb;
 use lockservice::types::{ClientId, Lease, LockName, OpNumber, Seq, ServerId, SessionId};
 
 const CLIENT: ClientId = ClientId::from_u128(1);

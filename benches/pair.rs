@@ -14,9 +14,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use criterion::{Criterion, SamplingMode, Throughput, criterion_group, criterion_main};
+use lockservice::server::ServerConfig;
 use lockservice::testkit::{Pair, PairOptions, Reserved};
 use lockservice::transport::{Addr, MemoryNetwork, Network, SystemNetwork};
-use lockservice::{Clerk, Server, ServerConfig, ServerId, Servers};
+use lockservice::{Clerk, Server, ServerId, Servers};
 use tempfile::TempDir;
 use tokio::runtime::{Builder, Handle};
 use tokio::task::JoinSet;

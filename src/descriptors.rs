@@ -6,7 +6,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 const OPEN_MAX: u64 = 10_240;
 
 /// Raises the limit as far as this process may, and returns it. None if there is none.
-#[expect(clippy::must_use_candidate, reason = "most callers only raise it")]
+#[allow(clippy::must_use_candidate, reason = "most callers only raise it")]
 pub fn raise_limit() -> Option<u64> {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let current = maximum.or_else(|| Some(current?.max(OPEN_MAX)));

@@ -16,4 +16,7 @@ pub use self::changes::{LockChange, LockEvent, changes};
 pub use self::cycle::CycleEdge;
 pub use self::waits::{Wait, WaitGraph, deadlocks};
 #[doc(inline)]
-pub use crate::service::{EndedGrant, GrantEnd, History, LockInfo, LockMode, QueueEntryInfo};
+pub use crate::service::{
+    history::{EndedGrant, GrantEnd, History},
+    owned::{LockInfo, LockMode, QueueEntryInfo},
+};

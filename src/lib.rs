@@ -126,8 +126,6 @@
     doc = "| [`testkit`] | a pair or a cluster inside a test, with failures on command |"
 )]
 //!
-//! Modules that these pages do not show are internal, and new code should not use them.
-//!
 //! [`tarpc`] 0.38 is part of this API. Use it as `lockservice::tarpc`, so that the versions always
 //! match. `docs/compatibility.md` says what that means for upgrades.
 //!
@@ -153,6 +151,13 @@
 // docs.rs sets `docsrs`, and its nightly rustdoc then shows the features that each item needs.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![warn(clippy::mod_module_files)]
+// Without `internals`, what the internal modules offer to the programs is private and unused. Whole
+// files are left out then, but a `cfg` on each accessor would only be noise. The builds with
+// `internals` keep these lints.
+#![cfg_attr(
+    not(feature = "internals"),
+    allow(dead_code, unnameable_types, unreachable_pub, unused_imports)
+)]
 
 #[cfg(feature = "blocking")]
 pub mod blocking;
@@ -167,38 +172,66 @@ pub mod testkit;
 pub mod transport;
 pub mod types;
 
-// The modules below are not public API. The programs and tests of this repository use them.
-#[cfg(feature = "quorum")]
-#[doc(hidden)]
-pub mod administration;
-#[cfg(any(feature = "internals", feature = "testkit"))]
-#[doc(hidden)]
-pub mod checker;
-#[doc(hidden)]
-pub mod config;
-#[cfg(feature = "server")]
-#[doc(hidden)]
-pub mod descriptors;
-#[cfg(feature = "server")]
-#[doc(hidden)]
-pub mod engine;
-#[cfg(feature = "server")]
-#[doc(hidden)]
-pub mod machine;
-#[cfg(feature = "server")]
-#[doc(hidden)]
-pub mod metrics;
-#[doc(hidden)]
-pub mod poison;
-#[doc(hidden)]
-pub mod rpc;
+// An implementation of `LockService` needs the types of `batch`, which have no other path.
 #[doc(hidden)]
 pub mod service;
+
+// The modules below are public only for the programs and tests of this repository.
+#[cfg(all(feature = "quorum", feature = "internals"))]
+#[doc(hidden)]
+pub mod administration;
+#[cfg(all(feature = "quorum", not(feature = "internals")))]
+mod administration;
+#[cfg(feature = "internals")]
+#[doc(hidden)]
+pub mod checker;
+#[cfg(all(feature = "testkit", not(feature = "internals")))]
+mod checker;
+#[cfg(feature = "internals")]
+#[doc(hidden)]
+pub mod config;
+#[cfg(not(feature = "internals"))]
+mod config;
+#[cfg(all(feature = "server", feature = "internals"))]
+#[doc(hidden)]
+pub mod descriptors;
+#[cfg(all(feature = "server", not(feature = "internals")))]
+mod descriptors;
+#[cfg(all(feature = "server", feature = "internals"))]
+#[doc(hidden)]
+pub mod engine;
+#[cfg(all(feature = "server", not(feature = "internals")))]
+mod engine;
+#[cfg(all(feature = "server", feature = "internals"))]
+#[doc(hidden)]
+pub mod machine;
+#[cfg(all(feature = "server", not(feature = "internals")))]
+mod machine;
+#[cfg(all(feature = "server", feature = "internals"))]
+#[doc(hidden)]
+pub mod metrics;
+#[cfg(all(feature = "server", not(feature = "internals")))]
+mod metrics;
+#[cfg(feature = "internals")]
+#[doc(hidden)]
+pub mod poison;
+#[cfg(not(feature = "internals"))]
+mod poison;
+#[cfg(feature = "internals")]
+#[doc(hidden)]
+pub mod rpc;
+#[cfg(not(feature = "internals"))]
+mod rpc;
+#[cfg(feature = "internals")]
 #[doc(hidden)]
 pub mod settings;
-#[cfg(feature = "_tls")]
+#[cfg(not(feature = "internals"))]
+mod settings;
+#[cfg(all(feature = "_tls", feature = "internals"))]
 #[doc(hidden)]
 pub mod user_file;
+#[cfg(all(feature = "_tls", not(feature = "internals")))]
+mod user_file;
 
 mod platform;
 mod suspension;
@@ -235,9 +268,6 @@ pub use types::{
     Token, ValueError,
 };
 // The service between clients and servers.
-#[cfg(all(feature = "server", feature = "internals"))]
-#[doc(hidden)]
-pub use server::ServerConfig;
 #[doc(inline)]
 pub use service::LockService;
 /// The version of tarpc whose types are in the signatures of [`LockService`] and [`protocol`].

@@ -67,9 +67,14 @@ use tarpc::client::Config;
 
 #[doc(inline)]
 pub use crate::service::{
-    AcquireOptions, Acquired, CallId, Change, Cursor, Extensible, FoundEntry, Holding,
-    HoldingState, Holdings, InView, LockServiceClient, Notifications, Opened, Page, Revision,
-    SessionEntry, SessionTerms,
+    LockServiceClient,
+    call::CallId,
+    extensible::Extensible,
+    owned::{
+        AcquireOptions, Acquired, Change, Cursor, FoundEntry, Holding, HoldingState, Holdings,
+        InView, Notifications, Page, Revision, SessionEntry,
+    },
+    session::{Opened, SessionTerms},
 };
 
 use crate::config::MAX_FRAME_BYTES;

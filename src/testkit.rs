@@ -38,7 +38,7 @@ pub use crate::checker::history::{
 pub use crate::checker::rounds::{HistoryChecker, ViolationReport};
 pub use crate::checker::{holders, invariants, linearizability};
 #[doc(inline)]
-pub use crate::service::Verb;
+pub use crate::service::call::Verb;
 #[cfg(feature = "quorum")]
 pub use cluster::{Cluster, ClusterOptions};
 pub use faults::Faults;

@@ -42,7 +42,10 @@ pub(crate) use redial::Redial;
 pub use resolve::{Resolve, SystemResolver};
 #[cfg(feature = "server")]
 pub(crate) use segments::SmallSegments;
-pub use servers::{Fingerprint, Servers};
+#[doc(hidden)]
+#[cfg_attr(feature = "internals", visibility::make(pub))]
+pub(crate) use servers::Fingerprint;
+pub use servers::Servers;
 #[cfg(feature = "server")]
 pub(crate) use stream::Security;
 pub(crate) use stream::farewell;
@@ -50,11 +53,15 @@ pub use stream::{Accept, Listener, Stream};
 pub use system::SystemNetwork;
 #[cfg(feature = "_tls")]
 #[doc(hidden)]
-pub use tls::{AccessToken, ClientCertificate};
+#[cfg_attr(feature = "internals", visibility::make(pub))]
+pub(crate) use tls::AccessToken;
+#[cfg(all(feature = "_tls", feature = "internals"))]
+#[doc(hidden)]
+pub use tls::ClientCertificate;
 #[cfg(all(feature = "_tls", feature = "server"))]
 pub(crate) use tls::{Detour, names_of};
 #[cfg(any(feature = "tls", feature = "tls-aws-lc-rs"))]
 pub use tls::{Tls, TlsError, TlsFiles, TlsMode};
-#[cfg(all(feature = "_tls", feature = "server"))]
+#[cfg(all(feature = "_tls", feature = "server", feature = "internals"))]
 #[doc(hidden)]
 pub use tls::{expiry_of_key, serial_number};

@@ -19,24 +19,32 @@ use std::convert::Infallible;
 use std::fmt;
 use std::num::{NonZeroU32, ParseIntError};
 use std::str::FromStr;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
+#[cfg(feature = "server")]
+use std::sync::LazyLock;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
+#[cfg(feature = "server")]
 use uuid::Uuid;
+#[cfg(feature = "server")]
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 #[doc(hidden)]
-pub use self::access_token::{AccessTokenHash, AccessTokenHashError};
+#[cfg_attr(feature = "internals", visibility::make(pub))]
+pub(crate) use self::access_token::{AccessTokenHash, AccessTokenHashError};
 pub use self::client::{ClientId, ClientPrefix, IdentityHash};
 #[doc(hidden)]
-pub use self::lifetime::Lifetime;
+#[cfg_attr(feature = "internals", visibility::make(pub))]
+pub(crate) use self::lifetime::Lifetime;
 pub use self::member::{MemberId, MemberIdError, Term};
 #[doc(hidden)]
-pub use self::pattern::{LockPattern, LockPatterns, PatternError};
+#[cfg_attr(feature = "internals", visibility::make(pub))]
+pub(crate) use self::pattern::{LockPattern, LockPatterns, PatternError};
 #[doc(hidden)]
-pub use self::record::Record;
+#[cfg_attr(feature = "internals", visibility::make(pub))]
+pub(crate) use self::record::Record;
 pub use self::server::{ServerId, ServerIdError};
 pub use self::session::{ClientAddress, Retention, RetentionError, SessionName, SessionNameError};
 use self::text::text_type;
@@ -129,9 +137,8 @@ pub struct ProcessId(u128);
 
 impl ProcessId {
     /// The id of this process.
-    #[must_use]
-    #[doc(hidden)]
-    pub fn of_this_process() -> Self {
+    #[cfg(feature = "server")]
+    pub(crate) fn of_this_process() -> Self {
         static ID: LazyLock<ProcessId> = LazyLock::new(|| ProcessId(Uuid::new_v4().as_u128()));
         *ID
     }
@@ -150,9 +157,8 @@ pub struct ClusterId(pub u64);
 
 impl ClusterId {
     /// Returns the id of the cluster that a server forms at op number `base`, with a random `seed`.
-    #[must_use]
-    #[doc(hidden)]
-    pub fn formed_at(base: OpNumber, seed: u64) -> Self {
+    #[cfg(feature = "server")]
+    pub(crate) fn formed_at(base: OpNumber, seed: u64) -> Self {
         Self(xxh3_64_with_seed(&base.0.to_le_bytes(), seed))
     }
 }
@@ -254,7 +260,8 @@ impl Token {
     /// The highest number above which an operator can raise tokens. It leaves 10^15 numbers below
     /// 2^53, up to which JSON parsers are exact.
     #[doc(hidden)]
-    pub const MAX_RAISED: Self = Self(8_000_000_000_000_000);
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) const MAX_RAISED: Self = Self(8_000_000_000_000_000);
 
     /// The highest number to which a clock can raise tokens: a time in the year 2191. An operator
     /// can still exceed every token that was granted under such a clock.
@@ -392,7 +399,8 @@ impl View {
     /// The view that `primary` makes after this one.
     #[must_use]
     #[doc(hidden)]
-    pub const fn next(self, primary: ServerId) -> Self {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) const fn next(self, primary: ServerId) -> Self {
         Self {
             number: self.number + 1,
             primary,
@@ -402,7 +410,8 @@ impl View {
     /// The first view, made by `primary`.
     #[must_use]
     #[doc(hidden)]
-    pub const fn first(primary: ServerId) -> Self {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) const fn first(primary: ServerId) -> Self {
         Self { number: 1, primary }
     }
 }

@@ -11,15 +11,16 @@ use std::sync::Arc;
 use std::task::{self, Poll};
 
 use lockservice::clerk::{Refusal, ServerStatus};
-use lockservice::service::{
-    AcquireOptions, Acquired, Answers, CallId, Cursor, Detailed, Extensible, FoundEntry, Holdings,
-    InView, Notifications, Opened, Page, Request, Revision, SessionTerms,
+use lockservice::protocol::{
+    AcquireOptions, Acquired, CallId, Cursor, Extensible, FoundEntry, Holdings, InView,
+    Notifications, Opened, Page, Revision, SessionTerms,
 };
+use lockservice::service::{Answers, Detailed, Request};
+use lockservice::tarpc::context::Context;
 use lockservice::testkit::Faults;
 use lockservice::transport::{Accept, BoxFuture, Listener, Resolve, Stream};
 use lockservice::types::{ClientId, Retention, Seq, View};
 use lockservice::{Addr, LockInfo, LockService, Network, ServerId, Servers, SessionId, Token};
-use tarpc::context::Context;
 
 /// Never answers.
 #[derive(Debug)]

@@ -5,9 +5,8 @@ use std::cmp::Reverse;
 use futures::future::try_join_all;
 
 use lockservice::config::MAX_ENTRIES_LISTED;
-use lockservice::inspect::{CycleEdge, deadlocks};
+use lockservice::inspect::{CycleEdge, LockInfo, deadlocks};
 use lockservice::server::SomeLocks;
-use lockservice::service::LockInfo;
 use lockservice::types::LockName;
 
 /// How many long queues to fetch. Each takes a request, and up to 32 KiB.

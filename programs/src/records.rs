@@ -7,8 +7,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use lockservice::inspect::{EndedGrant, GrantEnd};
-use lockservice::service::LockInfo;
+use lockservice::inspect::{EndedGrant, GrantEnd, LockInfo};
 use lockservice::types::{ClientAddress, Lifetime, LockName, SessionName, Token, UnixTime};
 
 /// How the session of an imported record is named: this text, the time, and who ran the job.

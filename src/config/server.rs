@@ -15,7 +15,6 @@ pub const MAX_VISIBLE_BYTES: usize = 16 * 1024;
 
 /// What all clients of one identity may use together; `None` for no limit. By default there are no
 /// limits.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Quotas {
@@ -153,8 +152,9 @@ pub struct Limits {
 impl Limits {
     /// Lowers the limits that exceed the memory.
     #[doc(hidden)]
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
     #[must_use]
-    pub fn within_memory(self) -> Self {
+    pub(crate) fn within_memory(self) -> Self {
         let count = |bytes, bytes_each| usize::try_from(bytes / bytes_each).unwrap_or(usize::MAX);
         Self {
             connections: self.connections.min(count(self.share(2), CONNECTION_BYTES)),

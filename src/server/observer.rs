@@ -222,7 +222,8 @@ impl Observer {
     ///
     /// Safe.
     #[doc(hidden)]
-    pub async fn history(&self, scope: Scope, most: usize) -> Result<History, Refusal> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) async fn history(&self, scope: Scope, most: usize) -> Result<History, Refusal> {
         read_own_history(|request| self.request(request), scope, most).await
     }
 

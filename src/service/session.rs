@@ -36,8 +36,9 @@ pub struct SessionTerms {
 impl SessionTerms {
     /// Returns the terms of a session without a name.
     #[doc(hidden)]
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
     #[must_use]
-    pub fn nameless(lease: Lease) -> Arc<Self> {
+    pub(crate) fn nameless(lease: Lease) -> Arc<Self> {
         Arc::new(Self {
             lease,
             name: None,

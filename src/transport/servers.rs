@@ -137,7 +137,8 @@ impl Servers {
     /// Returns the fingerprint by which servers check that they have the same list.
     #[must_use]
     #[doc(hidden)]
-    pub fn fingerprint(&self) -> Fingerprint {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn fingerprint(&self) -> Fingerprint {
         Fingerprint(xxh3_64(self.to_string().as_bytes()))
     }
 }
@@ -226,7 +227,6 @@ impl<'de> Visitor<'de> for TextOrList {
 
 /// A fingerprint of a list of servers: their addresses and order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-#[doc(hidden)]
 pub struct Fingerprint(pub u64);
 
 impl fmt::Display for Fingerprint {

@@ -4,7 +4,6 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
-use uuid::Uuid;
 
 /// Identifies a member. Chosen at random when its data directory is created.
 ///
@@ -14,15 +13,6 @@ use uuid::Uuid;
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct MemberId(pub u32);
-
-impl MemberId {
-    /// Chooses a new id.
-    #[must_use]
-    #[doc(hidden)]
-    pub fn random() -> Self {
-        Self(Uuid::new_v4().as_fields().0)
-    }
-}
 
 impl fmt::Display for MemberId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

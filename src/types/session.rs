@@ -75,7 +75,8 @@ impl ClientAddress {
     /// Creates a client address, truncated to [`Self::MAX_BYTES`].
     #[must_use]
     #[doc(hidden)]
-    pub fn new(address: &str) -> Self {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn new(address: &str) -> Self {
         let end = address.floor_char_boundary(Self::MAX_BYTES);
         Self(address[..end].into())
     }

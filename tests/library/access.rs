@@ -9,14 +9,16 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, UNIX_EPOCH};
 
-use lockservice::clerk::{Occasion, Remember};
-use lockservice::rpc::{DialError, Purpose, Rejection, RunId, dial};
+use lockservice::clerk::{
+    DialError, Occasion, Quota, Refusal, Rejection, Remember, Resource, Right,
+};
+use lockservice::inspect::LockMode;
+use lockservice::protocol::SessionTerms;
+use lockservice::rpc::{Purpose, RunId, dial};
 use lockservice::server::{
     Access, Credential, GatewayClient, GatewayError, GatewaySession, Identity, Policy, ServerConfig,
 };
-use lockservice::service::{
-    AcquireAttributes, LockMode, Quota, Refusal, Resource, Right, SessionTerms,
-};
+use lockservice::service::AcquireAttributes;
 use lockservice::testkit::wait_within;
 use lockservice::transport::{Accept, BoxFuture, Listener, Stream};
 use lockservice::types::{Lease, LockName, LockValue, ServerId, Token};

@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lockservice::administration::Command;
+use lockservice::clerk::{Obstacle, RoleName, ServerStatus};
 use lockservice::config::LONGEST_WAIT;
-use lockservice::service::{Obstacle, RoleName, ServerStatus};
 use lockservice::testkit::{Cluster, ClusterOptions, Proxy};
 use lockservice::transport::{Addr, BoxFuture, Listener, Network, Stream};
 use lockservice::{Clerk, GuardState, ServerId};

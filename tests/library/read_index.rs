@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
+use lockservice::clerk::Refusal;
 use lockservice::protocol::{SessionTerms, connect};
-use lockservice::service::Refusal;
 use lockservice::testkit::{Cluster, ClusterOptions, Proxy};
 use lockservice::types::{ClientId, Lease};
 use tarpc::context::current;

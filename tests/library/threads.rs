@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use lockservice::clerk::{Clerk, status};
-use lockservice::service::{RoleName, ServerStatus};
+use lockservice::clerk::{Clerk, RoleName, ServerStatus, status};
+use lockservice::server::ServerConfig;
 use lockservice::testkit::invariants::{self, FinalState};
 use lockservice::testkit::{RecordedClerk, Recorder, wait_until};
 use lockservice::types::ServerId;
-use lockservice::{MemoryNetwork, Network, Server, ServerConfig, Servers};
+use lockservice::{MemoryNetwork, Network, Server, Servers};
 use tokio::task::{JoinHandle, JoinSet};
 
 /// Longer than any step takes.

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use futures::{FutureExt, StreamExt};
+use lockservice::clerk::{DialError, Rejection, Versions};
 use lockservice::rpc;
-use lockservice::rpc::{DialError, GreetError, Purpose, Rejection, RunId};
-use lockservice::service::Versions;
+use lockservice::rpc::{GreetError, Purpose, RunId};
 use lockservice::transport::{
     Addr, Fingerprint, Listener, MemoryNetwork, Network, Stream, SystemNetwork,
 };

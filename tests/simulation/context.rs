@@ -7,9 +7,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lockservice::clerk::{Clerk, ClerkBuilder, ServerReport, is_whole, status};
+use lockservice::clerk::{Clerk, ClerkBuilder, RoleName, ServerReport, is_whole, status};
 use lockservice::config::CALL_TIMEOUT;
-use lockservice::service::RoleName;
 use lockservice::testkit::Recorder;
 use lockservice::testkit::invariants::FinalState;
 use lockservice::transport::{Network, Servers};

@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use lockservice::clerk::is_whole;
+use lockservice::clerk::{RoleName, ServerStatus, is_whole};
 use lockservice::config::LEASE;
-use lockservice::service::{RoleName, ServerStatus};
 use lockservice::types::ServerId;
 use lockservice::{Clerk, LockGuard, Servers};
 use tokio::time::{Instant, timeout};

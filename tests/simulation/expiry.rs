@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use lockservice::service::{LockInfo, QueueEntryInfo};
+use lockservice::inspect::{LockInfo, QueueEntryInfo};
 use lockservice::types::{LockName, SessionId, Token};
 
 use super::lock_model::now;

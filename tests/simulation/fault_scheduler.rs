@@ -10,8 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use lockservice::clerk::Clerk;
-use lockservice::service::ServerStatus;
+use lockservice::clerk::{Clerk, ServerStatus};
 use lockservice::testkit::History;
 use lockservice::testkit::invariants::FinalState;
 use lockservice::types::{LockName, ServerId};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use lockservice::clerk::RoleName;
 use lockservice::server::simulated::LOG_BYTES;
-use lockservice::service::RoleName;
 use lockservice::types::{ServerId, Term};
 use tokio::time::timeout;
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 
-use lockservice::service::{LockInfo, LockMode, QueueEntryInfo};
+use lockservice::inspect::{LockInfo, LockMode, QueueEntryInfo};
 use lockservice::testkit::holders::{self, Holders};
 use lockservice::types::{LockName, SessionId, Token};
 use lockservice::{GuardState, LockGuard, LossReason, ReleaseError};

@@ -1,7 +1,7 @@
 //! Faults of the owners' hosts, and inspections of their locks meanwhile and afterwards.
 
 use futures::future::join_all;
-use lockservice::service::LockMode;
+use lockservice::inspect::LockMode;
 use lockservice::types::LockName;
 
 use super::context::{Context, HostAction, pass};

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use lockservice::clerk::Clerk;
-use lockservice::service::LockMode;
+use lockservice::inspect::LockMode;
 use lockservice::types::LockName;
 use lockservice::{AcquireError, CallError, GuardState, LockGuard, LockRequest};
 use tokio::time::timeout;

@@ -11,8 +11,10 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, try_join_all};
+use lockservice::inspect::LockMode;
+use lockservice::protocol::SessionTerms;
 use lockservice::server::GatewaySession;
-use lockservice::service::{AcquireAttributes, LockMode, SessionTerms};
+use lockservice::service::AcquireAttributes;
 use lockservice::transport::{Addr, Listener, Network, Stream};
 use lockservice::types::{Lease, ServerId};
 use lockservice::{Clerk, LockGuard};

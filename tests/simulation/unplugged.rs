@@ -6,8 +6,7 @@
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use lockservice::clerk::{Clerk, status};
-use lockservice::service::RoleName;
+use lockservice::clerk::{Clerk, RoleName, status};
 use lockservice::testkit::invariants::replicas_agree;
 use lockservice::transport::Servers;
 use lockservice::types::ServerId;

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arbitrary::{Arbitrary, Unstructured};
-use lockservice::clerk::{ServerReport, status};
+use lockservice::clerk::{RoleName, ServerReport, status};
+use lockservice::protocol::{Extensible, LockServiceClient};
 use lockservice::rpc::{Purpose, RunId, client_transport, dial};
-use lockservice::service::{Extensible, LockServiceClient, RoleName};
+use lockservice::server::ServerConfig;
 use lockservice::transport::{MemoryNetwork, Network, Stream};
 use lockservice::types::ClientId;
-use lockservice::{Clerk, Server, ServerConfig, ServerId, Servers};
+use lockservice::{Clerk, Server, ServerId, Servers};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};

@@ -1,9 +1,11 @@
 //! A false server: it listens at server B's address, and answers what the input says.
 
 use arbitrary::Arbitrary;
+use lockservice::clerk::Refusal;
 use lockservice::engine::pair::protocol::{FrameAnswer, ReplicationResponse};
+use lockservice::protocol::Opened;
 use lockservice::rpc::{accept, greet};
-use lockservice::service::{Answer, Opened, Refusal};
+use lockservice::service::Answer;
 use lockservice::transport::{Listener, Stream};
 use lockservice::types::{ServerId, View};
 use std::time::Duration;

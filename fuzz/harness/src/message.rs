@@ -8,11 +8,10 @@ use arbitrary::{Arbitrary, Unstructured};
 use lockservice::engine::pair::protocol::{
     Frame, PeerInfo, PeerState, ReplicationRequest, StreamPurpose,
 };
+use lockservice::inspect::LockMode;
 use lockservice::machine::Command;
-use lockservice::service::{
-    AcquireAttributes, AcquireOptions, CallId, Cursor, LockMode, LockServiceRequest, Request,
-    Revision, SessionTerms, Verb,
-};
+use lockservice::protocol::{AcquireOptions, CallId, Cursor, Revision, SessionTerms};
+use lockservice::service::{AcquireAttributes, LockServiceRequest, Request, Verb};
 use lockservice::types::{
     ClientAddress, ClientId, ClusterId, Digest, Lease, LockName, LockValue, OpNumber, Retention,
     Seq, ServerId, SessionId, SessionName, Token, UnixTime, View,

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use lockservice::clerk::Right;
 use lockservice::server::Credential;
-use lockservice::service::Right;
 use lockservice_programs::access::{PolicyFile, PolicyFileError};
 
 /// Checks that the rules in a policy file and the server's policy grant the same rights, and that a

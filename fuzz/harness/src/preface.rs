@@ -5,8 +5,8 @@ use std::sync::Mutex;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use lockservice::rpc::{DialError, GreetError, Purpose, dial, greet};
-use lockservice::service::Versions;
+use lockservice::clerk::{DialError, Versions};
+use lockservice::rpc::{GreetError, Purpose, dial, greet};
 use lockservice::transport::{Addr, Listener, Network, Stream};
 use lockservice::types::ServerId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};

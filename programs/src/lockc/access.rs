@@ -4,8 +4,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use lockservice::clerk::{AttemptError, DialError, Rejection, ServerReport};
-use lockservice::service::Right;
+use lockservice::clerk::{AttemptError, DialError, Rejection, Right, ServerReport};
 use lockservice::transport::{AccessToken, TlsError};
 use lockservice::types::{AccessTokenHash, LockName};
 use uuid::Uuid;

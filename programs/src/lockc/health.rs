@@ -9,8 +9,7 @@ use tokio::time::Instant;
 use crate::cluster::{ClientTlsOptions, Cluster};
 use crate::exit::{Exit, complain};
 use crate::options;
-use lockservice::clerk::status_at;
-use lockservice::service::RoleName;
+use lockservice::clerk::{RoleName, status_at};
 use lockservice::transport::{Addr, Network, SystemNetwork};
 
 /// Where a server listens without `--listen`.

@@ -7,7 +7,7 @@ use tokio::time::sleep;
 
 use crate::exit::complain;
 use lockservice::clerk::{Clerk, InspectError, Unavailable};
-use lockservice::service::{LockMode, QueueEntryInfo};
+use lockservice::inspect::{LockMode, QueueEntryInfo};
 use lockservice::types::SessionId;
 
 /// The variables in which a command finds the lock that is held for it, and the session that holds

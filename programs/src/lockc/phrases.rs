@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::{Duration, SystemTime};
 
 use crate::escape::escaped;
-use lockservice::service::QueueEntryInfo;
+use lockservice::inspect::QueueEntryInfo;
 
 /// Formats a span in the largest unit that fits into it twice.
 pub(super) fn roughly(span: Duration) -> String {

@@ -15,7 +15,7 @@ use super::{nesting, waiting};
 use crate::exit::{Exit, complain};
 use crate::options;
 use lockservice::clerk::{AcquireError, Clerk, LockRequest, Unavailable};
-use lockservice::service::LockMode;
+use lockservice::inspect::LockMode;
 use lockservice::types::{LockName, LockValue, SessionId};
 
 /// The exit code if others hold the lock, as for flock(1).

@@ -16,7 +16,7 @@ use crate::lockc::progress::Line;
 use crate::platform::process_group;
 use lockservice::clerk::{Clerk, InspectError, Unavailable};
 use lockservice::config::CALL_TIMEOUT;
-use lockservice::service::LockInfo;
+use lockservice::inspect::LockInfo;
 use lockservice::types::{ClientPrefix, LockName};
 
 /// How long a wait lasts before the message appears: most are over by then.

@@ -4,8 +4,8 @@
 //! would not take over. So it keeps some for itself.
 
 use super::args::ServerOptions;
-use lockservice::config::Limits;
 use lockservice::descriptors::raise_limit;
+use lockservice::server::Limits;
 
 /// The descriptors that a server keeps for itself: some ten for standard streams, signals, the
 /// listener and the runtime; up to eight for each of the four connections that it dials to its

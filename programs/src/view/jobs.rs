@@ -6,7 +6,7 @@ use serde::{Serialize, Serializer};
 
 use super::locks::{QueueEntryView, is_false};
 use crate::records::{KeyOrPeriod, Success, split};
-use lockservice::service::{LockInfo, QueueEntryInfo};
+use lockservice::inspect::{LockInfo, QueueEntryInfo};
 
 /// The first jobs, by name, of those with a prefix.
 #[derive(Debug)]

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use lockservice::inspect::{CycleEdge, WaitGraph};
-use lockservice::service::{LockInfo, LockMode, QueueEntryInfo};
+use lockservice::inspect::{CycleEdge, LockInfo, LockMode, QueueEntryInfo, WaitGraph};
 use lockservice::types::{ClientAddress, LockName, LockValue, NameError, SessionName, Token};
 
 /// A list of locks.

@@ -12,11 +12,11 @@ use serde::Serialize;
 
 use self::timing::Timing;
 use super::table::{Column, table};
-use lockservice::clerk::{AttemptError, DialError, ServerReport, is_whole, mix};
-use lockservice::server::TokenLead;
-use lockservice::service::{
-    IsolationAddressStatus, MemberStatus, Obstacle, PeerStatus, RoleName, ServerStatus,
+use lockservice::clerk::{
+    AttemptError, DialError, IsolationAddressStatus, MemberStatus, Obstacle, PeerStatus, RoleName,
+    ServerReport, ServerStatus, is_whole, mix,
 };
+use lockservice::server::TokenLead;
 
 /// The rows of the table. Each server has a column, so addresses and numbers fit into 80 columns.
 const ROWS: [&str; 10] = [

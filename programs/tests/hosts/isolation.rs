@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
-use lockservice::service::RoleName;
+use lockservice::clerk::RoleName;
 use lockservice::types::ServerId;
 use lockservice_test_support::launch::wait_for_log;
 use tokio::time::sleep;

@@ -11,8 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use lockservice::clerk::{Clerk, ServerReport, is_whole, status};
-use lockservice::service::{RoleName, ServerStatus};
+use lockservice::clerk::{Clerk, RoleName, ServerReport, ServerStatus, is_whole, status};
 use lockservice::testkit::{Process, wait_until};
 use lockservice::transport::{Network, Servers, SystemNetwork};
 use lockservice::types::ServerId;

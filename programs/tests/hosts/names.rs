@@ -1,6 +1,6 @@
 //! Names that do not resolve, or resolve to the wrong addresses.
 
-use lockservice::service::RoleName;
+use lockservice::clerk::RoleName;
 use lockservice::types::ServerId;
 
 use crate::lan::{Host, Lan};

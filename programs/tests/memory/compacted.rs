@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 
 use futures::future::join_all;
 use lockservice::Clerk;
-use lockservice::clerk::status_of;
-use lockservice::service::ServerStatus;
+use lockservice::clerk::{ServerStatus, status_of};
 use rustix::process::Signal;
 
 use crate::fixture::{Fixture, STATUS_TIMEOUT};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lockservice::clerk;
-use lockservice::service::RoleName;
+use lockservice::clerk::RoleName;
 use lockservice::testkit::wait_until;
 use lockservice_test_support::testbed::{Testbed, layer};
 

@@ -3,8 +3,7 @@
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use lockservice::clerk::{AcquireError, CallError, Unavailable};
-use lockservice::service::Resource;
+use lockservice::clerk::{AcquireError, CallError, Resource, Unavailable};
 use lockservice::{Clerk, LockGuard};
 
 use crate::fixture::{Fixture, STATUS_TIMEOUT};

@@ -2,8 +2,7 @@
 
 use futures::future::join_all;
 use lockservice::Clerk;
-use lockservice::clerk::{CallError, Unavailable};
-use lockservice::service::Resource;
+use lockservice::clerk::{CallError, Resource, Unavailable};
 use tokio_util::sync::CancellationToken;
 
 use crate::fixture::{Fixture, STATUS_TIMEOUT};

@@ -88,8 +88,9 @@ impl AttemptError {
 
     /// Whether the server has no room for another connection.
     #[doc(hidden)]
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
     #[must_use]
-    pub fn is_connection_limit(&self) -> bool {
+    pub(crate) fn is_connection_limit(&self) -> bool {
         matches!(self, Self::Dial(error) if **error == DialError::Rejected(Rejection::Busy))
     }
 

@@ -71,8 +71,9 @@ impl Unavailable {
 
     /// Whether the servers are down or busy, rather than rejecting this client or its request.
     #[doc(hidden)]
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
     #[must_use]
-    pub fn is_outage(&self) -> bool {
+    pub(crate) fn is_outage(&self) -> bool {
         match self {
             Self::Unanswered { attempts, .. } => !attempts.is_rejected_by_all(),
             _ => !self.is_permanent(),

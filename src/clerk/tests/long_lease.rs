@@ -3,7 +3,7 @@
 use super::fake::Kind;
 use super::*;
 use crate::config::{LEASE, WAITER_LEASE};
-use crate::service::Acquired::{Held, Queued};
+use crate::service::Acquired::Queued;
 use crate::types::View;
 
 const HOUR: Duration = Duration::from_hours(1);

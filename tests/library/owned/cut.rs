@@ -5,8 +5,7 @@ use std::convert::Infallible;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
-use lockservice::clerk::{Clerk, GuardState, GuardWatcher, LockGuard, LossReason};
-use lockservice::service::RoleName;
+use lockservice::clerk::{Clerk, GuardState, GuardWatcher, LockGuard, LossReason, RoleName};
 use lockservice::testkit::{Pair, PairOptions, Reserved, wait_within};
 use lockservice::transport::Servers;
 use lockservice::types::ServerId;

@@ -3,9 +3,12 @@
 use std::time::Duration;
 
 use lockservice::config::LEASE;
-use lockservice::protocol::{AcquireOptions, Acquired, CallId, SessionTerms, connect};
+use lockservice::inspect::LockMode;
+use lockservice::protocol::{
+    AcquireOptions, Acquired, CallId, LockServiceClient, SessionTerms, connect,
+};
 use lockservice::rpc::without_deadline;
-use lockservice::service::{LockMode, LockServiceClient, Request};
+use lockservice::service::Request;
 use lockservice::types::{ClientId, Lease, Retention, Seq};
 use lockservice::{Clerk, GuardState};
 use tokio::time::{Instant, sleep};

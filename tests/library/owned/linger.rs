@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use futures::future::join;
 use lockservice::administration::form;
+use lockservice::inspect::LockMode;
 use lockservice::protocol::{AcquireOptions, Acquired, CallId, SessionTerms, connect};
 use lockservice::rpc::without_deadline;
 use lockservice::server::MemberOptions;
 use lockservice::server::simulated::SimulatedDisk;
-use lockservice::service::LockMode;
 use lockservice::transport::{Addr, MemoryNetwork};
 use lockservice::types::{ClientId, Lease, Seq};
 use lockservice::{Network, Server, ServerId, Servers};

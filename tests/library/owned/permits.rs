@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lockservice::clerk::Clerk;
-use lockservice::service::LockInfo;
+use lockservice::inspect::LockInfo;
 use lockservice::testkit::wait_within;
 use lockservice::types::Token;
 use tokio::time::Instant;

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use lockservice::service::Verb;
-use lockservice::testkit::{History, Moment, RecordedClerk, wait_until};
+use lockservice::testkit::{History, Moment, RecordedClerk, Verb, wait_until};
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::Instant;
 

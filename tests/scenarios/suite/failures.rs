@@ -1,6 +1,6 @@
 //! One client after the other, and a server that dies between two calls.
 
-use lockservice::service::RoleName;
+use lockservice::clerk::RoleName;
 
 use super::engines::Replicas;
 use super::fixture::{Fixture, lock, unlock};

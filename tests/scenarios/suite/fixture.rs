@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use lockservice::clerk::Clerk;
 use lockservice::config::HEDGE_DELAY;
-use lockservice::service::Verb;
-use lockservice::testkit::{Proxy, RecordedClerk, Recorder, invariants, wait_until};
+use lockservice::testkit::{Proxy, RecordedClerk, Recorder, Verb, invariants, wait_until};
 use lockservice::transport::Servers;
 use lockservice::types::{OpNumber, ServerId};
 

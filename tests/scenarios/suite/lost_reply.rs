@@ -8,8 +8,7 @@
 use std::time::Duration;
 
 use lockservice::config::{ATTEMPT_TIMEOUT, HEDGE_DELAY};
-use lockservice::service::Verb;
-use lockservice::testkit::{RecordedClerk, wait_until};
+use lockservice::testkit::{RecordedClerk, Verb, wait_until};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 

@@ -9,7 +9,7 @@ pub(crate) mod failures;
 mod fixture;
 mod lost_reply;
 
-use lockservice::service::Verb;
+use lockservice::testkit::Verb;
 
 use self::lost_reply::{HeldBy, LostReply};
 

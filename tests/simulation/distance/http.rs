@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use lockservice::inspect::LockMode;
+use lockservice::protocol::SessionTerms;
 use lockservice::server::{GatewayClient, GatewayError, GatewaySession, Grant, Secret};
-use lockservice::service::{AcquireAttributes, LockMode, SessionTerms};
+use lockservice::service::AcquireAttributes;
 use lockservice::types::{Lease, LockName, Token};
 use turmoil::Result;
 

@@ -14,8 +14,8 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
 
+use lockservice::clerk::ServerStatus;
 use lockservice::config::{LEASE, RENEWALS_IN_LEASE};
-use lockservice::service::ServerStatus;
 use tokio::time::sleep;
 
 use self::hosts::{Fleet, HostProgram};

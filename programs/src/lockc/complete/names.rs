@@ -11,7 +11,7 @@ use crate::escape::escaped;
 use crate::lockc::members::for_leader;
 use crate::records::split;
 use lockservice::clerk::ClerkBuilder;
-use lockservice::service::LockInfo;
+use lockservice::inspect::LockInfo;
 
 /// The most names that are offered: more than a person reads.
 const MAX_NAMES: usize = 1_000;

@@ -7,7 +7,7 @@ use crate::lockc::phrases::{HolderName, roughly};
 use crate::records::KeyOrPeriod;
 use crate::view::jobs::Job;
 use crate::view::table::{Column, table};
-use lockservice::service::QueueEntryInfo;
+use lockservice::inspect::QueueEntryInfo;
 use lockservice::types::UnixTime;
 
 /// Returns a table with a row for each job, for a terminal with `width` columns.

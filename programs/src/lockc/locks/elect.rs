@@ -24,7 +24,7 @@ use lockservice::clerk::{
     AcquireError, Clerk, ConnectError, GuardState, LockGuard, LossReason, ReleaseError,
 };
 use lockservice::config::MIN_RENEWAL_PAUSE;
-use lockservice::service::LockMode;
+use lockservice::inspect::LockMode;
 use lockservice::types::{LockName, SessionId};
 
 /// Why this process was not elected, or lost the leadership.

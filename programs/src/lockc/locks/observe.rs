@@ -12,7 +12,7 @@ use crate::lockc::lazy_client::{Failure, LazyClient};
 use crate::lockc::print_either;
 use crate::view::locks::HoldersView;
 use lockservice::clerk::{Clerk, InspectError};
-use lockservice::service::QueueEntryInfo;
+use lockservice::inspect::QueueEntryInfo;
 use lockservice::types::LockName;
 
 /// Observes until it is interrupted, the reader of its output has gone, or an error is permanent.

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use crate::escape::escaped;
 use crate::lockc::phrases::{HolderName, roughly, stamp};
 use crate::view::table::{Column, table};
-use lockservice::service::{LockInfo, LockMode, QueueEntryInfo};
+use lockservice::inspect::{LockInfo, LockMode, QueueEntryInfo};
 use lockservice::types::{ClientAddress, Lifetime, Token, UnixTime};
 
 /// Returns a table with a row for each holder, for a terminal with `width` columns.

@@ -7,8 +7,7 @@ use super::view::{headline, holder, unnamed_holders};
 use crate::escape::escaped;
 use crate::lockc::phrases::HolderName;
 use crate::text::counted;
-use lockservice::inspect::WaitGraph;
-use lockservice::service::QueueEntryInfo;
+use lockservice::inspect::{QueueEntryInfo, WaitGraph};
 
 /// Lists the locks, with who waits for which, and says whether there is a possible deadlock.
 pub(super) fn why_text(graph: &WaitGraph, now: SystemTime) -> String {
@@ -82,8 +81,8 @@ mod tests {
 
     use super::*;
     use crate::view::locks::WhyView;
+    use lockservice::inspect::LockInfo;
     use lockservice::inspect::samples::{inside, lock, shared, unowned};
-    use lockservice::service::LockInfo;
     use lockservice::types::UnixTime;
 
     fn graph(locks: &[LockInfo], start: &str) -> WaitGraph {

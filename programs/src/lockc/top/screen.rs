@@ -7,8 +7,7 @@ use crate::escape::escaped;
 use crate::lockc::locks::{listing_table, overview_table};
 use crate::text::{abridged, counted, wrapped};
 use crate::view::status::ClusterStatus;
-use lockservice::inspect::CycleEdge;
-use lockservice::service::LockInfo;
+use lockservice::inspect::{CycleEdge, LockInfo};
 
 /// How many locks to show if the output is not a terminal.
 const REPORTED_LOCKS: usize = 20;

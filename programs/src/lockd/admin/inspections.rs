@@ -24,9 +24,10 @@ use crate::lockd::http::answer::{self, Answer, MAX_LOCKS, json, text};
 use crate::recheck::recheck;
 use crate::view::locks::{CycleEdgeView, prefix};
 use crate::view::status::ClusterStatus;
-use lockservice::clerk::{ServerReport, status};
+use lockservice::clerk::{Refusal, ServerReport, status};
+use lockservice::inspect::LockInfo;
 use lockservice::server::{Observer, SomeLocks};
-use lockservice::service::{LockInfo, Refusal, Scope};
+use lockservice::service::Scope;
 use lockservice::transport::{Network, Servers};
 use lockservice::types::{LockName, ServerId};
 

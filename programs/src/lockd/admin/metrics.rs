@@ -22,8 +22,8 @@ use crate::lockd::http::answer::{Answer, text, typed};
 use crate::lockd::reload::RELOADS;
 use crate::output::{file, stderr};
 use crate::view::status::role_name;
+use lockservice::clerk::{RoleName, ServerStatus};
 use lockservice::server::Observer;
-use lockservice::service::{RoleName, ServerStatus};
 
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";

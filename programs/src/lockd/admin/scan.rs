@@ -10,8 +10,10 @@ use tokio::time::{Instant, timeout};
 use crate::lockd::http::answer::{MAX_LOCKS, scope};
 use crate::records::{Success, is_record};
 use crate::view::jobs::{Jobs, JobsView};
+use lockservice::clerk::Refusal;
+use lockservice::inspect::LockInfo;
+use lockservice::protocol::Cursor;
 use lockservice::server::{Observer, SomeLocks};
-use lockservice::service::{Cursor, LockInfo, Refusal};
 
 /// The maximum number of locks that are searched for deadlocks and for the longest queues.
 pub(super) const MAX_LOCKS_SEARCHED: usize = 20_000;

@@ -12,8 +12,8 @@ use super::latency::Latency;
 use super::{events, metrics};
 use crate::lockd::http::answer::{Answer, JSON, text, typed};
 use crate::view::status::member_state;
+use lockservice::clerk::{RoleName, ServerStatus};
 use lockservice::server::Observer;
-use lockservice::service::{RoleName, ServerStatus};
 use lockservice::transport::Network;
 
 /// How long a server may take to report its status before it counts as stuck. 3 s: a status takes

@@ -15,7 +15,8 @@ use crate::lockd::http::Body;
 use crate::lockd::http::answer::JSON;
 use crate::options;
 use lockservice::config::LONGEST_WAIT;
-use lockservice::service::{AcquireAttributes, LockMode};
+use lockservice::inspect::LockMode;
+use lockservice::service::AcquireAttributes;
 use lockservice::types::{Lease, LockName};
 
 const FORM: &str = "application/x-www-form-urlencoded";

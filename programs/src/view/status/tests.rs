@@ -3,7 +3,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::*;
-use lockservice::service::{AccessStatus, DifferentLimits, Obstacle, StateLimits};
+use lockservice::clerk::{AccessStatus, DifferentLimits, Obstacle, StateLimits};
 use lockservice::transport::Addr;
 use lockservice::types::{ClusterId, Digest, OpNumber, ServerId, View};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use lockservice::service::MemberTiming;
+use lockservice::clerk::MemberTiming;
 
 /// The rows of the table.
 pub(super) const ROWS: [&str; 2] = ["round trips", "disk sync"];

@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 
 use lockservice::config::MAX_FRAME_BYTES;
+use lockservice::protocol::LockServiceClient;
 use lockservice::rpc::client_transport;
-use lockservice::service::LockServiceClient;
 use lockservice::types::ClientId;
 use lockservice::{Network as _, SystemNetwork};
 use tarpc::{client, context};

@@ -8,10 +8,9 @@ use std::io;
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
-use lockservice::clerk::{CallError, Clerk, LockGuard};
-use lockservice::config::Timing;
+use lockservice::clerk::{CallError, Clerk, LockGuard, RoleName};
 use lockservice::fencing::{FileGate, GateError};
-use lockservice::service::RoleName;
+use lockservice::server::Timing;
 use lockservice::testkit::{History, Pair, wait_until};
 use lockservice::types::{ServerId, View};
 

@@ -5,12 +5,12 @@ use std::future::Future;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use lockservice::clerk::Clerk;
-use lockservice::config::{CALL_WINDOW, Timing};
-use lockservice::rpc::{DialError, Purpose, Rejection, RunId, client_transport, dial};
-use lockservice::service::{
-    CallId, LockServiceClient, LockServiceRequest, Refusal, Resource, Versions,
-};
+use lockservice::clerk::{Clerk, DialError, Refusal, Rejection, Resource, Versions};
+use lockservice::config::CALL_WINDOW;
+use lockservice::protocol::{CallId, LockServiceClient};
+use lockservice::rpc::{Purpose, RunId, client_transport, dial};
+use lockservice::server::Timing;
+use lockservice::service::LockServiceRequest;
 use lockservice::testkit::{Direction, Pair, PairOptions, Reserved, wait_until};
 use lockservice::transport::{Addr, Fingerprint, Servers, Stream, SystemNetwork};
 use lockservice::types::{ClientId, NameError, Seq, ServerId};

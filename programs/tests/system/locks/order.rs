@@ -10,8 +10,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::join_all;
-use lockservice::clerk::Clerk;
-use lockservice::service::ServerStatus;
+use lockservice::clerk::{Clerk, ServerStatus};
 use lockservice::testkit::{Direction, Pair, invariants};
 use lockservice::types::{Digest, OpNumber, ServerId};
 

@@ -4,8 +4,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use lockservice::Clerk;
-use lockservice::clerk::{CallError, GuardState, Unavailable};
-use lockservice::service::{Quota, Resource};
+use lockservice::clerk::{CallError, GuardState, Quota, Resource, Unavailable};
 
 use super::certificates::Identity;
 use super::pair::{HOSTS, Pair};

@@ -138,11 +138,9 @@ fn a_silent_waiter_expires_after_the_default_lease_even_if_it_is_granted() {
 }
 
 #[test]
-fn a_clerk_or_ticket_of_an_earlier_release_waits_with_its_whole_lease() {
-    for client in [ClientId::random(), stateless()] {
-        assert_eq!(Waiter::of(client).release(), None);
-        assert_eq!(Waiter::of(client).expiry(), 3_600);
-    }
+fn a_client_that_confirms_no_grants_waits_with_its_whole_lease() {
+    assert_eq!(Waiter::of(ClientId::random()).release(), None);
+    assert_eq!(Waiter::of(ClientId::random()).expiry(), 3_600);
 }
 
 #[test]

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 
+use lockservice::clerk::ServerStatus;
 use lockservice::metrics::{Histogram, Metrics};
 use lockservice::server::{IdentityUsage, Limits};
-use lockservice::service::ServerStatus;
 
 /// A server at the moment of a scrape.
 #[derive(Debug)]

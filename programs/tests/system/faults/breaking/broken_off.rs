@@ -11,8 +11,7 @@ use fastrand::Rng;
 use futures::future::join_all;
 use futures::poll;
 use lockservice::Clerk;
-use lockservice::service::Verb;
-use lockservice::testkit::{Pair, RecordedClerk, Recorder, wait_until};
+use lockservice::testkit::{Pair, RecordedClerk, Recorder, Verb, wait_until};
 use lockservice::types::LockName;
 use tokio::task::yield_now;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use lockservice::service::{RoleName, ServerStatus};
+use lockservice::clerk::{RoleName, ServerStatus};
 use lockservice::testkit::{Direction, Pair, RecordedClerk, Recorder, wait_until};
 use lockservice::types::{Digest, OpNumber, ServerId, View};
 

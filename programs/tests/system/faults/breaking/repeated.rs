@@ -6,9 +6,10 @@ use std::time::Instant;
 
 use fastrand::Rng;
 use futures::future::join_all;
+use lockservice::clerk::{Refusal, RoleName};
+use lockservice::protocol::{CallId, LockServiceClient};
 use lockservice::rpc::{Purpose, client_transport, dial};
-use lockservice::service::{CallId, LockServiceClient, Refusal, RoleName, Verb};
-use lockservice::testkit::{Pair, Recorder, wait_until};
+use lockservice::testkit::{Pair, Recorder, Verb, wait_until};
 use lockservice::transport::{Addr, SystemNetwork};
 use lockservice::types::{ClientId, LockName, Seq};
 use tarpc::client::Config;

@@ -1,7 +1,6 @@
 //! The backup is stopped, misses what its primary does alone, and wakes as its primary dies.
 
-use lockservice::clerk::{CallError, Clerk};
-use lockservice::service::RoleName;
+use lockservice::clerk::{CallError, Clerk, RoleName};
 use lockservice::testkit::{Direction, Pair, Recorder, wait_until};
 
 use super::{A, B, check};

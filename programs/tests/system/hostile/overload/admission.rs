@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::future::{join_all, select_all};
+use lockservice::clerk::{DialError, Refusal};
 use lockservice::config::MAX_FRAME_BYTES;
-use lockservice::rpc::{DialError, Purpose, client_transport, dial, without_deadline};
-use lockservice::service::{
-    AcquireOptions, Answer, CallId, LockMode, LockServiceClient, Refusal, Request, Scope,
-    SessionTerms, WatchRequest,
-};
+use lockservice::inspect::LockMode;
+use lockservice::protocol::{AcquireOptions, CallId, LockServiceClient, SessionTerms};
+use lockservice::rpc::{Purpose, client_transport, dial, without_deadline};
+use lockservice::service::{Answer, Request, Scope, WatchRequest};
 use lockservice::testkit::wait_until;
 use lockservice::transport::SystemNetwork;
 use lockservice::types::{ClientId, Lease, Seq};

@@ -8,9 +8,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use futures::future::join_all;
-use lockservice::clerk::{CallError, Clerk, Unavailable};
+use lockservice::clerk::{CallError, Clerk, Resource, Unavailable};
+use lockservice::protocol::Cursor;
 use lockservice::rpc::{Purpose, dial};
-use lockservice::service::{Cursor, LockServiceRequest, Resource};
+use lockservice::service::LockServiceRequest;
 use lockservice::transport::{Addr, Network as _, Stream, SystemNetwork};
 use lockservice::types::ServerId;
 use lockservice_test_support::skip::skip;

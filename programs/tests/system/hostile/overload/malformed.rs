@@ -4,9 +4,10 @@
 //! `LONG_TESTS=1` sends the million; without it, a few thousand.
 
 use futures::future::join_all;
+use lockservice::clerk::Versions;
 use lockservice::config::MAX_FRAME_BYTES;
+use lockservice::protocol::LockServiceClient;
 use lockservice::rpc::{Purpose, RunId, client_transport, dial};
-use lockservice::service::{LockServiceClient, Versions};
 use lockservice::transport::{Addr, Network as _, Stream, SystemNetwork};
 use lockservice::types::{ClientId, ServerId};
 use lockservice_fuzz_harness::{Known, message};

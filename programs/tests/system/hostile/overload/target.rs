@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use lockservice::clerk::{CallError, Clerk, Unavailable};
-use lockservice::service::{Resource, RoleName, ServerStatus};
+use lockservice::clerk::{CallError, Clerk, Resource, RoleName, ServerStatus, Unavailable};
 use lockservice::testkit::wait_until;
 use lockservice::transport::{Addr, Servers};
 use lockservice::types::ServerId;

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use lockservice::administration::{self, Description};
-use lockservice::rpc::{DialError, Purpose, Rejection, RunId, dial, without_deadline};
+use lockservice::clerk::{DialError, Rejection};
+use lockservice::rpc::{Purpose, RunId, dial, without_deadline};
 use lockservice::transport::Stream;
 use lockservice::types::MemberId;
 use lockservice::{Network, ServerId, Servers, SystemNetwork};

@@ -87,10 +87,6 @@ impl World {
         world
     }
 
-    pub(super) const fn now(&self) -> Now {
-        Now(self.now)
-    }
-
     pub(super) fn core(&mut self, member: usize) -> &mut Core<u32> {
         &mut self.members[member].core
     }
