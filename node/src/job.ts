@@ -22,13 +22,15 @@ export interface OnceOptions {
    */
   atMostMs?: number | undefined;
   /**
-   * How long the servers remember a success: whole seconds, from a second or one period to 3,660
-   * days, or `Infinity`. Default: a day for a key, and usually two periods for a period.
+   * How long the servers remember a success: whole seconds, up to 3,660 days, or `Infinity`. After
+   * this time the job runs again, so no default suits both a version and an event id.
    */
-  rememberMs?: number | undefined;
+  rememberMs: number;
 }
 
-export interface OncePerOptions extends OnceOptions {
+export interface OncePerOptions extends Omit<OnceOptions, "rememberMs"> {
+  /** As for `once`, and at least one period. Default: usually two periods. */
+  rememberMs?: number | undefined;
   /** A time within the period, such as the one that a scheduler has planned. Default: now. */
   at?: Date | number | undefined;
 }
@@ -52,15 +54,22 @@ const LEAST_SKEW_MS = 60_000;
 /** A smaller number for `at`, before 2001, is probably in seconds. */
 const LEAST_TIME_MS = 1e12;
 
-export function termsOfKey(key: string, { rememberMs }: OnceOptions): JobTerms {
-  return remembered({ once: text("key", key) }, rememberMs, DAY_MS);
+export function termsOfKey(key: string, { rememberMs }: Partial<OnceOptions>): JobTerms {
+  if (rememberMs === undefined) {
+    throw invalid(
+      "a job with a key must set `rememberMs`: `Infinity` to remember its success forever, as " +
+        "for a version, or `86_400_000` for a day, as for an event id",
+    );
+  }
+  return remembered({ once: text("key", key) }, rememberMs);
 }
 
-export function termsOfPeriod(periodMs: number, start: Date, options: OnceOptions): JobTerms {
+export function termsOfPeriod(periodMs: number, start: Date, options: OncePerOptions): JobTerms {
   const parameters = { once_per: `${periodMs}ms`, at: `@${start.getTime() / 1000}` };
+  if (options.rememberMs !== undefined) return remembered(parameters, options.rememberMs);
   const withSkew = periodMs + Math.max(periodMs, LEAST_SKEW_MS);
   const usual = periodMs > DAY_MS ? withSkew : Math.min(withSkew, DAY_MS);
-  return remembered(parameters, options.rememberMs, usual);
+  return { parameters, lifetimeMs: usual, keptMs: Math.min(usual, DAY_MS) };
 }
 
 /** Returns the beginning of the period that contains `at`. Periods count from the Unix epoch. */
@@ -86,8 +95,7 @@ export function jobOf<E extends object>(lock: Lock, extra: E): Job & E {
   };
 }
 
-function remembered(parameters: Parameters, time: number | undefined, usual: number): JobTerms {
-  if (time === undefined) return { parameters, lifetimeMs: usual, keptMs: Math.min(usual, DAY_MS) };
+function remembered(parameters: Parameters, time: number): JobTerms {
   if (time !== Infinity) checkSeconds("rememberMs", time);
   const remember = time === Infinity ? "forever" : `${time}ms`;
   return {

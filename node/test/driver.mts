@@ -17,6 +17,7 @@ const client = new Client({
 });
 
 const TRY_MS = 1000;
+const DAY_MS = 86_400_000;
 
 interface Attempt {
   cancel: AbortController;
@@ -47,7 +48,7 @@ async function holding(options: LockOptions, work: (lock: Job | null) => Promise
     // A job has no try, so a short time limit stands in for it.
     const { ifAvailable, ...limits } = options;
     if (ifAvailable) limits.signal = AbortSignal.timeout(TRY_MS);
-    const outcome = await client.once(name, "key", limits, work);
+    const outcome = await client.once(name, "key", { ...limits, rememberMs: DAY_MS }, work);
     return outcome.ran ? outcome.value : "failed the job was done";
   }
   if (process.argv[2] === "request") return client.request(name, options, work);

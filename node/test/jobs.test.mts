@@ -5,7 +5,7 @@ import { getEventListeners, once } from "node:events";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { Client, type Job, type OncePerOptions } from "lockservice";
+import { Client, type Job, type OnceOptions, type OncePerOptions } from "lockservice";
 
 import { termsOfPeriod } from "../src/job";
 import { WaitLimit } from "../src/wait-limit";
@@ -23,6 +23,7 @@ import { PATIENCE, until } from "./support/programs.mjs";
 import { ENGINES, freeAddresses, Servers } from "./support/servers.mjs";
 
 const HOUR = 3_600_000;
+const DAY = { rememberMs: 24 * HOUR };
 const SKIPPED = { ran: false };
 const RAN = { ran: true, value: "ran" };
 const RECORDED: Response = [208, '{"done": true}'];
@@ -43,7 +44,7 @@ for (const engine of ENGINES) {
     it("of many candidates, one runs after each that throws", async (name) => {
       let runs = 0;
       const job = () => (++runs < 3 ? Promise.reject(new Error("failed")) : "ran");
-      const candidates = Array.from({ length: 30 }, () => locks.once(name, "key", job));
+      const candidates = Array.from({ length: 30 }, () => locks.once(name, "key", DAY, job));
       const outcomes = await Promise.all(candidates.map((it) => it.catch(String)));
       const expected = ["Error: failed", "Error: failed", RAN, ...Array<object>(27).fill(SKIPPED)];
       assert.deepEqual(outcomes, expected);
@@ -69,40 +70,40 @@ for (const engine of ENGINES) {
 
     it("a job that is broken or overdue records nothing", async (name) => {
       const lost = { code: "lost", mayHaveHappened: true };
-      const broken = locks.once(name, "key", (job) => servers.break(job));
+      const broken = locks.once(name, "key", DAY, (job) => servers.break(job));
       await assert.rejects(broken, lost);
       const hang = async ({ signal }: Job) => signal.aborted || once(signal, "abort");
-      const overdue = locks.once(name, "key", { atMostMs: 1000 }, hang);
+      const overdue = locks.once(name, "key", { ...DAY, atMostMs: 1000 }, hang);
       await assert.rejects(overdue, { code: "lost" });
-      assert.deepEqual(await locks.once(name, "key", succeed), RAN);
+      assert.deepEqual(await locks.once(name, "key", DAY, succeed), RAN);
     });
 
     it("a signal ends the wait, and a job that is done does not wait", async (name) => {
-      await locks.once(name, "done", succeed);
+      await locks.once(name, "done", DAY, succeed);
       await using lock = await locks.acquire(name);
       const aborter = new AbortController();
-      const waiting = locks.once(lock.name, "due", { signal: aborter.signal }, never);
+      const waiting = locks.once(lock.name, "due", { ...DAY, signal: aborter.signal }, never);
       await servers.queued(name, 1);
-      assert.deepEqual(await locks.once(name, "done", never), SKIPPED);
+      assert.deepEqual(await locks.once(name, "done", DAY, never), SKIPPED);
       aborter.abort(new Error("gave up"));
       await assert.rejects(waiting, /gave up/);
       await servers.queued(name, 0);
     });
 
     it("a caller without a place in the queue learns of a success", async (name) => {
-      await servers.lockc("run", "--once=early", name, "--", "true");
+      await servers.lockc("run", "--once=early", "--remember=1d", name, "--", "true");
       const other = servers.client({ name: "other" });
       const lock = await other.acquire(name);
-      const runs = other.once(name, "late", succeed);
+      const runs = other.once(name, "late", DAY, succeed);
       await servers.queued(name, 1);
       const blocker = other.acquire(name);
       await servers.queued(name, 2);
       const waiters = Array.from({ length: 8 }, () => locks.request(name, succeed));
       const waiting = locks.once(name, "late", { rememberMs: 1000 }, never);
       const limit = new AbortController();
-      const limited = locks.once(name, "late", { signal: limit.signal }, never);
+      const limited = locks.once(name, "late", { ...DAY, signal: limit.signal }, never);
       // The reads are made in order, so those for the two callers above have found nothing.
-      assert.deepEqual(await locks.once(name, "early", never), SKIPPED);
+      assert.deepEqual(await locks.once(name, "early", DAY, never), SKIPPED);
       await lock.release();
       assert.deepEqual([await runs, await waiting], [RAN, SKIPPED]);
       limit.abort(new DOMException("too late", "TimeoutError"));
@@ -121,11 +122,11 @@ for (const engine of ENGINES) {
       for (const generator of [plain, later] as (() => unknown)[]) {
         for (const callback of [generator, () => generator()]) {
           const refused = { code: "invalid", mayHaveHappened: callback !== generator };
-          await assert.rejects(locks.once(name, "key", callback), refused);
+          await assert.rejects(locks.once(name, "key", DAY, callback), refused);
           await assert.rejects(locks.request(name, callback), refused);
         }
       }
-      assert.deepEqual(await locks.once(name, "key", succeed), RAN);
+      assert.deepEqual(await locks.once(name, "key", DAY, succeed), RAN);
     });
 
     it("a promise of a generator is a result like any other", async (name) => {
@@ -134,9 +135,9 @@ for (const engine of ENGINES) {
       }
       const load = async () => pages(await sleep(0, [1, 2]));
       assert.deepEqual([...(await locks.request(name, load))], [1, 2]);
-      const outcome = await locks.once(name, "key", load);
+      const outcome = await locks.once(name, "key", DAY, load);
       assert.deepEqual(outcome.ran && [...outcome.value], [1, 2]);
-      assert.deepEqual(await locks.once(name, "key", never), SKIPPED);
+      assert.deepEqual(await locks.once(name, "key", DAY, never), SKIPPED);
     });
 
     it("`waitMs` ends a wait, and leaves no listener", async (name) => {
@@ -144,7 +145,7 @@ for (const engine of ENGINES) {
       const { signal } = new AbortController();
       // On a busy machine, the limit may end before the servers have answered.
       await until(async () => {
-        const waiting = locks.once(lock.name, "key", { waitMs: 500, signal }, never);
+        const waiting = locks.once(lock.name, "key", { ...DAY, waitMs: 500, signal }, never);
         return /^TimeoutError.*`waitMs` of 500/.test(await waiting.then(never, String));
       });
       assert.deepEqual(getEventListeners(signal, "abort"), []);
@@ -165,16 +166,32 @@ for (const engine of ENGINES) {
         const outcome = locks.oncePer(name, period, options, never);
         await assert.rejects(outcome, { code: "invalid", message });
       }
-      await assert.rejects(locks.once(name, "", never), { code: "invalid", message: /key/ });
+      await assert.rejects(locks.once(name, "", DAY, never), { code: "invalid", message: /key/ });
     });
     await Promise.all(cases);
   });
 }
 
+test("a key without `rememberMs` is refused before any request", PATIENCE, async (t) => {
+  const { url, steps } = await mock(t);
+  const locks = new Client({ urls: url });
+  const refused = { code: "invalid", message: /`rememberMs`: `Infinity` .* `86_400_000`/ };
+  // @ts-expect-error: the options are required
+  await assert.rejects(locks.once("job", "key", never), refused);
+  // @ts-expect-error: `rememberMs` is required
+  await assert.rejects(locks.once("job", "key", { waitMs: HOUR }, never), refused);
+  assert.deepEqual(steps, []);
+});
+
 test("an outdated member is named, and the job does not begin", PATIENCE, async (t) => {
   const body = JSON.stringify({ error: "outdated", message: "member 2 must be upgraded" });
   const mixed = await mock(t, { try: () => [501, body] });
-  const outcome = new Client({ urls: mixed.url }).once("job", "key", { waitMs: HOUR }, never);
+  const outcome = new Client({ urls: mixed.url }).once(
+    "job",
+    "key",
+    { ...DAY, waitMs: HOUR },
+    never,
+  );
   await assert.rejects(outcome, { code: "unavailable", message: /"job": member 2 must be/ });
 });
 
@@ -182,10 +199,10 @@ test("a recording outlasts the lease, unless a timeout was set", PATIENCE, async
   let isDown = true;
   const record = () => (isDown ? refusal(503, "not_ready") : DONE);
   const { url, count } = await mock(t, { record });
-  const patient = new Client({ urls: url, leaseMs: 5000 }).once("job", "key", succeed);
+  const patient = new Client({ urls: url, leaseMs: 5000 }).once("job", "key", DAY, succeed);
   await until(() => count("record") > 0);
   const limited = new Client({ urls: url, leaseMs: 6000, timeoutMs: 6000 });
-  await assert.rejects(limited.once("job", "key", succeed), {
+  await assert.rejects(limited.once("job", "key", DAY, succeed), {
     code: "unavailable",
     mayHaveHappened: true,
     message: /succeeded, but may run again/,
@@ -200,14 +217,14 @@ test("closing the client leaves a recording a moment", PATIENCE, async (t) => {
     return sleep(20, DONE);
   };
   const locks: Client = new Client({ urls: (await mock(t, { record })).url });
-  assert.deepEqual(await locks.once("job", "key", succeed), RAN);
+  assert.deepEqual(await locks.once("job", "key", DAY, succeed), RAN);
 });
 
 test("closing the client ends a recording that gets no response", PATIENCE, async (t) => {
   const { url, count } = await mock(t, { record: () => undefined });
   const locks = new Client({ urls: url });
   const error = { mayHaveHappened: true, message: /not confirmed: the client is closed/ };
-  const rejected = assert.rejects(locks.once("job", "key", succeed), error);
+  const rejected = assert.rejects(locks.once("job", "key", DAY, succeed), error);
   await until(() => count("record") > 0);
   await locks.close();
   await rejected;
@@ -219,16 +236,18 @@ test("a session asks for a job only once, as a late copy could free it", PATIENC
   const used = new Set<unknown>();
   t.mock.method(sessions, "add", (session: unknown) => used.add(session));
   for (const key of ["one", "other"])
-    assert.deepEqual(await locks.once("job", key, never), SKIPPED);
+    assert.deepEqual(await locks.once("job", key, DAY, never), SKIPPED);
   assert.equal(used.size, 2);
 });
 
 test("in an outage, a job ends by `waitMs`, its record or `timeoutMs`", PATIENCE, async (t) => {
   const { url } = await mock(t, { open: () => AWAY });
   const locks = new Client({ urls: url, timeoutMs: 200 });
-  const lasts = async (options: OncePerOptions, least: number) => {
+  const lasts = async (options: Partial<OnceOptions>, least: number) => {
     const start = performance.now();
-    await assert.rejects(locks.once("job", "key", options, never), { code: "unavailable" });
+    await assert.rejects(locks.once("job", "key", { ...DAY, ...options }, never), {
+      code: "unavailable",
+    });
     assert.ok(performance.now() - start >= least, JSON.stringify(options));
   };
   await Promise.all([
@@ -247,7 +266,7 @@ test("a job that keeps trying warns once, with the cause", PATIENCE, async (t) =
   const check = async ([cause, urls]: [string, string], index: number) => {
     await using locks = new Client({ urls, timeoutMs: 3000 });
     const name = `misdirected ${index}`;
-    await assert.rejects(locks.once(name, "key", { waitMs: 10_000 }, never));
+    await assert.rejects(locks.once(name, "key", { ...DAY, waitMs: 10_000 }, never));
     const messages = warn.mock.calls.map((call) => String(call.arguments[0]));
     const warnings = messages.filter((it) => it.includes(name));
     assert.equal(warnings.length, 1);
@@ -303,8 +322,8 @@ test("a wait that ends does not trust an older read of the record", PATIENCE, as
     renew: () => NO_TOKENS,
   });
   const locks = new Client({ urls: url });
-  const early = locks.once("job", "key", { signal: first.signal }, never).catch(String);
-  const late = locks.once("job", "key", { signal: second.signal }, never);
+  const early = locks.once("job", "key", { ...DAY, signal: first.signal }, never).catch(String);
+  const late = locks.once("job", "key", { ...DAY, signal: second.signal }, never);
   await until(() => count("renew") >= 2);
   first.abort(timeout);
   assert.deepEqual(await late, SKIPPED);
@@ -321,6 +340,6 @@ test("a job that is done frees a grant that a shared session has kept", PATIENCE
   await using locks = new Client({ urls: url });
   await locks.acquire("other");
   isFull = true;
-  assert.deepEqual(await locks.once("job", "key", never), SKIPPED);
+  assert.deepEqual(await locks.once("job", "key", DAY, never), SKIPPED);
   await until(() => count("release") > 0);
 });

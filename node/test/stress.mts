@@ -25,6 +25,7 @@ interface Request {
 const CHECK_MS = 200;
 /** `ifAvailable` is no time limit: by itself, it waits `timeoutMs` for the servers. */
 const TRY_MS = 500;
+const DAY_MS = 86_400_000;
 const GAVE_UP = new Error("the request has asked for this failure");
 
 const client = new Client();
@@ -95,7 +96,7 @@ async function hold(request: Request): Promise<string> {
   }
   if (request.way === "once") {
     const run = (job: Job) => work(request, job, cancel.signal);
-    const outcome = await client.once(name, request.key, limits, run);
+    const outcome = await client.once(name, request.key, { ...limits, rememberMs: DAY_MS }, run);
     return outcome.ran ? outcome.value : "skipped";
   }
   if (request.way === "closure") {

@@ -67,7 +67,8 @@ test("at the end of `waitMs`", { ...PATIENCE, concurrency: true }, async (t) => 
 
     it(`a job takes its grant, with a lease of ${leaseMs}`, async () => {
       await using locks = new Client({ urls: (await contended(t, () => GRANTED)).url, leaseMs });
-      assert.deepEqual(await locks.once("a", "key", LIMIT, () => 7), { ran: true, value: 7 });
+      const options = { ...LIMIT, rememberMs: Infinity };
+      assert.deepEqual(await locks.once("a", "key", options, () => 7), { ran: true, value: 7 });
     });
 
     it(`the session and its connections stay, with a lease of ${leaseMs}`, async () => {
