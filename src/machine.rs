@@ -136,7 +136,7 @@ impl Machine {
         self.clock
     }
 
-    /// The protocol version that a server needs to keep this state; `None` if every release can.
+    /// The protocol version that a server needs to keep this state; `None` if it has no mark.
     /// It is the highest that any applied command has required, so it never falls.
     #[must_use]
     pub const fn required_version(&self) -> Option<u16> {

@@ -26,8 +26,8 @@ impl Machine {
         Self::truncated(self.info(name, self.locks.entry(name), MAX_ENTRIES_SHOWN))
     }
 
-    /// Like `show`, but without weights and values, so that as many entries fit as in older
-    /// releases.
+    /// Like `show`, but without weights and values, which the method `show` cannot carry. So
+    /// more entries fit.
     #[must_use]
     pub fn show_without_attributes(&self, name: &LockName) -> LockInfo {
         let mut lock = self.info(name, self.locks.entry(name), MAX_ENTRIES_SHOWN);

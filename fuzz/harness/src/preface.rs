@@ -90,6 +90,10 @@ async fn as_server(data: &[u8]) {
 fn versions_of(data: &[u8]) -> Option<(Versions, &[u8])> {
     let (newest, rest) = data.strip_prefix(MAGIC)?.split_first_chunk()?;
     let newest = u16::from_be_bytes(*newest);
+    if newest <= 11 {
+        let oldest = newest;
+        return Some((Versions { oldest, newest }, rest));
+    }
     let (oldest, rest) = rest.split_first_chunk()?;
     let oldest = u16::from_be_bytes(*oldest);
     Some((Versions { oldest, newest }, rest))

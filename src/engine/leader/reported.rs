@@ -49,7 +49,7 @@ impl ReportedGrants {
     }
 
     /// Notes that a read has confirmed the grant of the call `acquired`.
-    pub(super) fn note_read(&mut self, session: SessionId, acquired: Seq) {
+    fn note_read(&mut self, session: SessionId, acquired: Seq) {
         let grants = self.0.entry(session).or_default();
         grants.insert(acquired, Reporter::Any);
     }

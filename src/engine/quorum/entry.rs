@@ -96,7 +96,7 @@ impl Entry {
         matches!(bytes, [0 | 1, ..])
     }
 
-    /// The protocol version that an encoded entry requires; `None` if every release can read it.
+    /// The protocol version that an encoded entry requires; `None` if it has no mark.
     pub(super) fn required_version(bytes: &[u8]) -> Option<u16> {
         split_version(bytes).map(|(version, _)| version)
     }

@@ -96,9 +96,9 @@ pub(super) struct Candidacy {
 }
 
 impl Candidacy {
-    /// A pre-vote for this term is a probe: it changes nothing. A member
-    /// "grants" it only to its leader, to report that it cannot connect to that leader. A
-    /// member that is stopping reports no log, as nobody may rely on it.
+    /// A pre-vote for this term is a probe, and changes nothing. A member "grants" it only to its
+    /// leader, to report that it cannot connect to that leader. A member that is stopping reports
+    /// no log, as nobody may rely on it.
     pub(super) const PROBE: Term = Term(0);
 
     pub(super) const fn new(term: Term, candidate: MemberId, last: Option<Position>) -> Self {

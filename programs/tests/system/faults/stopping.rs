@@ -96,7 +96,7 @@ async fn assert_drain_is_visible(group: Group, leads: bool) {
     assert_eq!(status["servers"][0]["stopping"], true);
     assert_eq!(
         status["servers"][0]["in_sync"], false,
-        "older clients read this"
+        "clients derive `whole` from this"
     );
 
     drop(clients);

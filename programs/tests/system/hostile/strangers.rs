@@ -128,6 +128,7 @@ async fn a_release_without_a_common_version_is_refused_and_both_sides_know_all_v
     let pair = Pair::start(processes()).await;
     let Versions { oldest, newest } = Versions::OURS;
     for (hello, theirs) in [
+        (&b"lockserv\0\x0b"[..], "version 11"),
         (b"lockserv\0\x12\0\x0b", "versions 11 to 18"),
         (b"lockserv\xff\xff\xff\xfe", "versions 65534 to 65535"),
     ] {

@@ -13,7 +13,7 @@ use super::{Disk, DiskError, read_range};
 /// The format of all files in the directory. A release refuses an unknown one before it writes.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Format {
-    /// Every release can read the files.
+    /// The files require no protocol version.
     Original = 2,
     /// The files require a protocol version, which is stored with the cluster identity.
     Versioned = 3,

@@ -131,7 +131,7 @@ async fn a_ticket_and_the_secret_of_an_http_acquire_are_valid_as_each_other() {
         let left = guard.safe_until() - Instant::now();
         assert_eq!(left.as_secs().div_ceil(300), 4, "{left:?}");
 
-        // An older server issues a ticket with random bits in place of the lease.
+        // A stored ticket may have random bits in place of the lease.
         let mut old = guard.detach().to_string();
         old.replace_range(8..16, "0fff4fff");
         let guard = clerk.resume_ticket(&old.parse().expect("a ticket")).await;
