@@ -50,15 +50,16 @@ export type Order =
  * - `cancel`: ends the task, and frees whatever it has.
  * - `conclude`: ends a wait at its limit. The request takes its grant if it has one by then.
  * - `expire`: the holder was told that its lease has ended, and may still be stopping its work.
+ * - `abandon`: the process exits while work may be under way, so only its lease may end the lock.
  * - `probe`: makes a waiter report `queued` again, as soon as a server responds.
  */
-export type Command = Ending | "conclude" | "expire" | "probe";
+export type Command = Ending | "conclude" | "expire" | "abandon" | "probe";
 
 export type Ending = "release" | "succeed" | "cancel";
 
 /**
  * - `closed`: the last client with these settings is closed or garbage.
- * - `stop`: closes all sessions, and ends the worker.
+ * - `stop`: frees all locks that are not abandoned, and ends the worker.
  */
 export type ToWorker = [task: number, message: Order | Command] | { closed: string } | "stop";
 

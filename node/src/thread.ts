@@ -3,8 +3,11 @@
  *
  * The thread starts with the first task, and stays for as long as a client can use it: it knows
  * the last valid credentials, and no thread can start once the working directory is deleted. It
- * keeps the process alive only while somebody awaits a report. When the process exits, all holders
- * are told, and then their locks are freed.
+ * keeps the process alive only while somebody awaits a report.
+ *
+ * When the process exits, all holders are told. The exit recalls no statement that was sent, so a
+ * lock is left to its lease if work may be under way: under a callback, and after an uncaught error
+ * under any lock. Once the event loop has drained, nothing is under way, and all locks are freed.
  *
  * A test runner such as jest loads the package into a new `vm` context for each file. The thread's
  * listeners keep that whole context alive, so its clients never become garbage. There, the thread
@@ -31,10 +34,25 @@ declare const WORKER_SOURCE: string;
 export interface WorkerData {
   port: MessagePort;
   clock: SharedClock;
-  /** The worker sets its one element to 1 when it has closed all sessions. */
+  /** The worker sets its one element to 1 when it has stopped. */
   stopped: Int32Array;
   /** The application may have raised it in its code or on the command line. */
   minTlsVersion: tls.SecureVersion;
+}
+
+/**
+ * What a task's lock is used for, from its grant until its release begins.
+ *
+ * - `bare`: the application decides when to release it.
+ * - `callback`: a callback runs under it.
+ * - `recording`: its job has succeeded, and the servers have yet to confirm the record.
+ */
+export type Use = "bare" | "callback" | "recording";
+
+/** A task, as the thread sees it. */
+export interface Receiver {
+  readonly use: Use | undefined;
+  receive(report: Report): void;
 }
 
 /** A program that makes a client for each job must not start a thread for each. */
@@ -60,12 +78,15 @@ export class Thread {
   readonly #stopped = new Int32Array(new SharedArrayBuffer(4));
   readonly #exited: Promise<unknown>;
   /** The tasks that have not ended. */
-  readonly #listeners = new Map<number, (report: Report) => void>();
+  readonly #tasks = new Map<number, Receiver>();
   readonly #awaited = new Set<number>();
   /** The rest of the batch that is being delivered. A listener may call `drain` meanwhile. */
   #batch: Iterable<[number, Report]> = [];
   #lastTask = 0;
   #idleTimer: NodeJS.Timeout | undefined;
+  /** Stays set, as a handler of the error may write its logs before it exits. */
+  #hasCrashed = false;
+  #isDrained = false;
 
   static get(): Thread {
     return (current ??= new Thread());
@@ -98,24 +119,29 @@ export class Thread {
       this.#receive(message);
     });
     port1.unref();
+    process.on("uncaughtExceptionMonitor", this.#onCrash);
+    process.on("beforeExit", this.#onDrain);
     process.on("exit", this.#onExit);
     let why = "has ended";
     worker.on("error", (error) => (why = `failed: ${messageOf(error)}`));
     worker.on("exit", () => {
+      process.off("uncaughtExceptionMonitor", this.#onCrash);
+      process.off("beforeExit", this.#onDrain);
       process.off("exit", this.#onExit);
       this.#stop();
       const message = `the client's worker thread ${why}`;
       const outcome = { type: "failed", code: "unavailable", message } as const;
-      for (const task of this.#listeners.keys()) this.#deliver(task, { type: "ended", outcome });
+      for (const task of this.#tasks.keys()) this.#deliver(task, { type: "ended", outcome });
     });
     worker.unref();
   }
 
   /** Starts a task, and returns its number. */
-  start(order: Order, listener: (report: Report) => void): number {
+  start(order: Order, receiver: Receiver): number {
     const task = ++this.#lastTask;
     this.post([task, order]);
-    this.#listeners.set(task, listener);
+    this.#tasks.set(task, receiver);
+    this.#isDrained = false;
     this.keepAlive(task, true);
     return task;
   }
@@ -125,7 +151,7 @@ export class Thread {
   }
 
   keepAlive(task: number, isAwaited: boolean): void {
-    if (isAwaited && this.#listeners.has(task)) this.#awaited.add(task);
+    if (isAwaited && this.#tasks.has(task)) this.#awaited.add(task);
     else this.#awaited.delete(task);
     if (this.#awaited.size > 0) this.#port.ref();
     else this.#port.unref();
@@ -149,19 +175,19 @@ export class Thread {
   }
 
   #deliver(task: number, report: Report): void {
-    const listener = this.#listeners.get(task);
+    const receiver = this.#tasks.get(task);
     if (report.type === "ended") {
-      this.#listeners.delete(task);
+      this.#tasks.delete(task);
       this.keepAlive(task, false);
       if (IS_SANDBOXED) this.#stopWhenIdle();
     }
-    listener?.(report);
+    receiver?.receive(report);
   }
 
   #stopWhenIdle(): void {
     clearTimeout(this.#idleTimer);
     this.#idleTimer = setTimeout(() => {
-      if (this.#listeners.size === 0) this.#stop();
+      if (this.#tasks.size === 0) this.#stop();
     }, LINGER_MS).unref();
   }
 
@@ -172,10 +198,23 @@ export class Thread {
     this.post("stop");
   }
 
+  readonly #onCrash = (): void => {
+    this.#hasCrashed = true;
+    this.#isDrained = false;
+  };
+
+  /** The timer fires only if another listener gives the event loop more work. */
+  readonly #onDrain = (): void => {
+    this.#isDrained = true;
+    setTimeout(() => (this.#isDrained = false), 0).unref();
+  };
+
   /** Blocks, as the event loop runs no more. */
   readonly #onExit = (): void => {
-    for (const listener of this.#listeners.values()) {
-      listener({ type: "lost", message: "the process is exiting" });
+    for (const [number, task] of this.#tasks) {
+      const mayWork = task.use === "callback" || (task.use === "bare" && this.#hasCrashed);
+      if (mayWork && !this.#isDrained) this.post([number, "abandon"]);
+      task.receive({ type: "lost", message: "the process is exiting" });
     }
     this.#stop();
     Atomics.wait(this.#stopped, 0, 0, CLEANUP_MS);

@@ -211,25 +211,6 @@ test("a recording outlasts the lease, unless a timeout was set", PATIENCE, async
   assert.deepEqual(await patient, RAN);
 });
 
-test("closing the client leaves a recording a moment", PATIENCE, async (t) => {
-  const record = async () => {
-    void locks.close();
-    return sleep(20, DONE);
-  };
-  const locks: Client = new Client({ urls: (await mock(t, { record })).url });
-  assert.deepEqual(await locks.once("job", "key", DAY, succeed), RAN);
-});
-
-test("closing the client ends a recording that gets no response", PATIENCE, async (t) => {
-  const { url, count } = await mock(t, { record: () => undefined });
-  const locks = new Client({ urls: url });
-  const error = { mayHaveHappened: true, message: /not confirmed: the client is closed/ };
-  const rejected = assert.rejects(locks.once("job", "key", DAY, succeed), error);
-  await until(() => count("record") > 0);
-  await locks.close();
-  await rejected;
-});
-
 test("a session asks for a job only once, as a late copy could free it", PATIENCE, async (t) => {
   const { url, sessions } = await mock(t, { try: () => RECORDED, renew: () => NO_TOKENS });
   const locks = new Client({ urls: url });

@@ -113,23 +113,20 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
     },
 
     async "runs the election of the manual after an outage, also broken, stopped and killed"(t) {
-      const source = `import { Client } from "lockservice"; const locks = new Client();
-        const stopping = new AbortController();
-        process.on("SIGTERM", () => stopping.abort());
+      const source = `${documented("../docs/node.md", "SIGTERM")}
         const follow = (value) => console.error("following " + value);
         async function lead(token, signal) {
           console.log(String(token));
           await sleep(${PATIENCE.timeout}, undefined, { signal });
         }
         ${documented("../docs/node.md", "observe(")}`;
-      const [entry, outfile] = [write("election.mjs", source), join(cwd, "lowered.mjs")];
-      buildSync({ entryPoints: [entry], target: "node20", outfile });
-      const first = await runThroughOutages(t, outfile);
+      const file = write("election.mjs", source);
+      const first = await runThroughOutages(t, file);
       await servers.break({ name: "db/leader", token: BigInt(await first.line()) });
       await first.line();
       await until(() => first.stderr.includes("following db-1.example:7000"));
       assert.match(first.stderr, /cannot acquire "db\/leader"/);
-      const [standby, successor] = [run(t, outfile), run(t, outfile)];
+      const [standby, successor] = [run(t, file), run(t, file)];
       await servers.queued("db/leader", 2);
       standby.child.kill("SIGTERM");
       assert.equal(await standby.finish(), "");
@@ -138,6 +135,23 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
       successor.child.kill("SIGTERM");
       await successor.finish();
       await until(() => servers.isFree("db/leader"));
+    },
+
+    async "runs the election with the shutdown, which lets the leader end its work"(t) {
+      const source = `${documented("../docs/node.md", "SIGTERM")}
+        const follow = () => {};
+        async function lead(token, signal) {
+          console.log("leading");
+          await new Promise((resolve) => (signal.onabort = resolve));
+          await sleep(2000);
+          console.log("committed");
+        }
+        ${documented("../docs/node.md", "observe(").replaceAll("db/leader", "db/stopped")}`;
+      const leader = run(t, write("stopped.mjs", source));
+      assert.equal(await leader.line(), "leading");
+      leader.child.kill("SIGTERM");
+      assert.equal(await leader.finish(), "committed");
+      assert.ok(await servers.isFree("db/stopped"));
     },
 
     async "runs the test of the manual"(t) {

@@ -3,26 +3,52 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { mock, refusal } from "./support/mock.mjs";
+import { DONE, mock, OPENED, refusal } from "./support/mock.mjs";
 import { PATIENCE, Program, until } from "./support/programs.mjs";
 import { ENGINES, LONG_LEASE_MS, Servers } from "./support/servers.mjs";
 
-const EXITS: [string, string, number][] = [
-  ["the end of the event loop", "", 0],
-  ["process.exit", "process.exit(3)", 3],
-  ["an uncaught exception", "throw new Error()", 1],
-];
+/** A program's last lines, its exit code, and which of its two locks are left to their leases. */
+const EXITS: Record<string, [string, number, string[]]> = {
+  "the end of the event loop": ["", 0, []],
+  "the end of the event loop after a handled error": [
+    `process.on("uncaughtException", () => {}); Promise.reject(new Error())`,
+    0,
+    [],
+  ],
+  "process.exit": ["process.exit(3)", 3, ["callback"]],
+  "process.exit after the event loop was revived": [
+    `process.once("beforeExit", () => setTimeout(process.exit, 50, 3))`,
+    3,
+    ["callback"],
+  ],
+  "an uncaught exception": ["throw new Error()", 1, ["bare", "callback"]],
+  "an unhandled rejection": ["Promise.reject(new Error())", 1, ["bare", "callback"]],
+  "process.exit in a handler of uncaught errors": [
+    `process.on("uncaughtException", () => setTimeout(process.exit, 50, 3)); throw new Error()`,
+    3,
+    ["bare", "callback"],
+  ],
+};
 
 for (const engine of ENGINES) {
   test(`processes at a ${engine}`, { ...PATIENCE, concurrency: true }, async (t) => {
     const servers = await Servers.start(t, engine);
-    const exits = EXITS.map(([name, exit, code]) =>
-      t.test(`${name} tells the holder, and frees its lock`, async (t) => {
-        const source = `const { signal } = await locks.acquire("${name}");
-          signal.onabort = () => console.log(signal.reason.message); ${exit}`;
+    const exits = Object.entries(EXITS).map(([name, [exit, code, left]]) =>
+      t.test(`${name} tells the holders, and leaves held: [${left.join()}]`, async (t) => {
+        const source = `const bare = await locks.acquire("${name}/bare");
+          const working = await new Promise((begin) => {
+            locks.request("${name}/callback", (lock) => new Promise(() => begin(lock)));
+          });
+          for (const { signal } of [bare, working]) {
+            signal.onabort = () => console.log(signal.reason.message);
+          }
+          ${exit}`;
         const output = await Program.script(t, servers.urls, LONG_LEASE_MS, source).finish(code);
-        assert.match(output, /was lost: the process is exiting$/);
-        await until(() => servers.isFree(name));
+        assert.equal(output.match(/was lost: the process is exiting$/gm)?.length, 2);
+        for (const use of ["bare", "callback"]) {
+          if (left.includes(use)) assert.ok(!(await servers.isFree(`${name}/${use}`)), use);
+          else await until(() => servers.isFree(`${name}/${use}`));
+        }
       }),
     );
 
@@ -93,6 +119,52 @@ test("silent servers do not keep a process from exiting", PATIENCE, async (t) =>
   await Program.script(t, [server.url], LONG_LEASE_MS, `await locks.acquire("a")`).finish();
   assert.ok(server.count("close") > 0);
 });
+
+test("an exit frees a lock that shares its session with a callback", PATIENCE, async (t) => {
+  const released: unknown[] = [];
+  const server = await mock(t, {
+    open: (count) => (count === 1 ? OPENED : refusal(429, "quota")),
+    release: (_, parameters) => (released.push(parameters.get("name")), DONE),
+  });
+  const source = `await locks.acquire("bare"); await locks.request("work", () => process.exit())`;
+  await Program.script(t, [server.url], LONG_LEASE_MS, source).finish();
+  assert.equal(server.count("close"), 0);
+  await until(() => released.length);
+  assert.deepEqual(released, ["bare"]);
+});
+
+test("an exit does not close a session under its recording", PATIENCE, async (t) => {
+  const server = await mock(t, { record: () => undefined });
+  const source = `process.stdin.once("data", () => process.exit());
+    await locks.oncePer("job", 1000, () => {})`;
+  const program = Program.script(t, [server.url], LONG_LEASE_MS, source);
+  await until(() => server.count("record"));
+  program.child.stdin.write("\n");
+  await program.finish();
+  assert.equal(server.count("close"), 0);
+});
+
+test(
+  "a callback does not begin if the one before it has outlasted its lock",
+  PATIENCE,
+  async (t) => {
+    const server = await mock(t);
+    const source = `const block = (time) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, time);
+    const work = (lock) => {
+      console.log("begun, lost:", lock.signal.aborted);
+      while (!lock.signal.aborted) block(10);
+      block(1000);
+    };
+    const requests = ["a", "b"].map((name) => locks.request(name, { atMostMs: 3000 }, work));
+    (await import("node:fs")).readSync(0, Buffer.alloc(1));
+    const errors = await Promise.all(requests.map((it) => it.catch((error) => error)));
+    console.log(errors.map((it) => it.code + " " + it.mayHaveHappened).sort().join())`;
+    const program = Program.script(t, [server.url], 2000, source);
+    await until(() => server.answered.filter((it) => it === "try").length >= 2);
+    program.child.stdin.end("\n");
+    assert.equal(await program.finish(), "begun, lost: false\nlost false,lost true");
+  },
+);
 
 test("a grant that is lost before the event loop sees it runs no callback", PATIENCE, async (t) => {
   const server = await mock(t, { renew: () => refusal(410, "session_ended") });

@@ -46,6 +46,7 @@ export class Hold implements Entry, Contender, Grantee {
   #isContended = false;
   #pendingTimer: NodeJS.Timeout | undefined;
   #isCancelled = false;
+  #isAbandoned = false;
   /** Whether the wait has reached its limit. */
   #isConcluding = false;
   #isReleasing = false;
@@ -90,6 +91,14 @@ export class Hold implements Entry, Contender, Grantee {
     return this.#loss === undefined;
   }
 
+  get isAbandoned(): boolean {
+    return this.#isAbandoned;
+  }
+
+  get outlastsStop(): boolean {
+    return this.#isAbandoned || this.#state === "recording";
+  }
+
   /** Reports each step, and returns when nothing is left to free. */
   async run(waited: number): Promise<void> {
     try {
@@ -115,6 +124,7 @@ export class Hold implements Entry, Contender, Grantee {
   command(command: Command): void {
     if (command === "expire") this.#lose("its lease was not renewed in time");
     else if (command === "conclude") this.#conclude();
+    else if (command === "abandon") this.#isAbandoned = true;
     else if (command === "probe") this.#session?.renewNow();
     else if (this.#leave !== undefined) this.#leave(command);
     else this.#cancel();
@@ -371,10 +381,8 @@ export class Hold implements Entry, Contender, Grantee {
       this.#waiter?.abort(CANCELLED);
     };
     this.#isCancelled = true;
-    // Even a short time limit should learn whether the lock is held, and a job that has succeeded
-    // should get its record although the client is closed.
-    const isInFlight = this.#state === "joining" || this.#state === "recording";
-    if (isInFlight) this.#alarms.push(setAlarm(now() + CLEANUP_MS, abort));
+    // Even a short time limit should learn whether the lock is held.
+    if (this.#state === "joining") this.#alarms.push(setAlarm(now() + CLEANUP_MS, abort));
     else abort();
   }
 

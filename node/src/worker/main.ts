@@ -19,6 +19,8 @@ const SWEEP_MS = 10_000;
 interface Task {
   /** The pool is kept while a task has it. */
   pool: SessionPool;
+  /** Unset for an observer. */
+  hold?: Hold;
   command: (command: Command) => void;
   done: Promise<void>;
 }
@@ -93,7 +95,7 @@ function startHold(
   const done = hold.run(waited).then(() => {
     if (--contenders.requests === 0) service.locks.delete(name);
   });
-  return { pool, command: hold.command.bind(hold), done };
+  return { pool, hold, command: hold.command.bind(hold), done };
 }
 
 function startObserver(
@@ -150,12 +152,16 @@ function forgetClients(): void {
   }
 }
 
-/** Frees all locks, and ends this thread. A process that exits waits on `stopped`. */
+/**
+ * Finishes the recordings, frees all locks that are not abandoned, and ends this thread. A process
+ * that exits waits on `stopped`.
+ */
 async function stop(): Promise<void> {
   const closeSessions = () => Promise.all(Array.from(clients.values(), ({ pool }) => pool.close()));
-  for (const task of tasks.values()) task.command("cancel");
+  const ending = Array.from(tasks.values()).filter(({ hold }) => !hold?.isAbandoned);
+  for (const task of ending) if (!task.hold?.outlastsStop) task.command("cancel");
   await closeSessions();
-  await Promise.all(Array.from(tasks.values(), (task) => task.done));
+  await Promise.all(ending.map((task) => task.done));
   // A task may have been opening another one.
   await closeSessions();
   Atomics.store(stopped, 0, 1);

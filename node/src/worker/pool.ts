@@ -64,9 +64,9 @@ export class SessionPool {
     return session;
   }
 
-  /** Closes all sessions, which frees their locks. */
+  /** Closes the sessions, which frees their locks, except those that outlast the worker's stop. */
   async close(): Promise<void> {
-    for (const session of this.#sessions) void session.close();
+    for (const session of this.#sessions) if (!session.outlastsStop) void session.close();
     await Promise.all(this.#closing);
   }
 

@@ -18,6 +18,8 @@ export interface Entry {
   readonly token: bigint | undefined;
   /** False for a lost lock, which alone is no reason to renew. */
   readonly needsLease: boolean;
+  /** Whether the worker's stop must leave the session open, for work or for a job's record. */
+  readonly outlastsStop: boolean;
   /** Whether it is a waiter that could be granted now. */
   readonly isNext: boolean;
   onRenewed(safeUntil: number): void;
@@ -93,6 +95,10 @@ export class Session {
 
   get size(): number {
     return this.#entries.size;
+  }
+
+  get outlastsStop(): boolean {
+    return Array.from(this.#entries.values()).some((entry) => entry.outlastsStop);
   }
 
   /** The waiters that could be granted now, the newest first. */

@@ -1,0 +1,159 @@
+/** What `close` does to callbacks and recordings. Its effect on waits is in locks.test.mts. */
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { test } from "node:test";
+
+import { Client, type Job } from "lockservice";
+
+import { DONE, mock, refusal } from "./support/mock.mjs";
+import { PATIENCE, Program, until } from "./support/programs.mjs";
+import { LONG_LEASE_MS, Servers } from "./support/servers.mjs";
+
+const FOREVER = { rememberMs: Infinity };
+const RAN = { ran: true, value: "ran" };
+const CLOSED = { code: "lost", message: /the client is closed/ };
+
+const warnings: string[] = [];
+process.removeAllListeners("warning").on("warning", ({ message }) => warnings.push(message));
+const warningsOf = (name: string) => warnings.filter((it) => it.includes(`"${name}"`));
+
+/** A callback that runs until `finish` is called, whatever its signal says. */
+function work() {
+  let begin!: (job: Job) => void;
+  let finish!: (value: string) => void;
+  const begun = new Promise<Job>((resolve) => (begin = resolve));
+  const finished = new Promise<string>((resolve) => (finish = resolve));
+  const run = async (job: Job) => {
+    begin(job);
+    return finished;
+  };
+  return { begun, finish, finished, run };
+}
+
+test("closing a client", { ...PATIENCE, concurrency: true }, async (t) => {
+  const servers = await Servers.start(t, "pair");
+  const CASES: Record<string, (locks: Client, name: string) => Promise<void>> = {
+    async "tells a callback, warns once, and leaves the release to its end"(locks, name) {
+      const { begun, finish, run } = work();
+      const request = locks.request(name, run);
+      const { signal } = await begun;
+      await locks.acquire(`${name}/bare`);
+      await Promise.all([locks.close(), locks.close()]);
+      assert.ok(signal.aborted);
+      assert.ok(!(await servers.isFree(name)));
+      await until(() => servers.isFree(`${name}/bare`));
+      assert.match(warningsOf(name).join("\n"), /^[^\n]*until its callback has ended$/);
+      finish("ran");
+      await assert.rejects(request, CLOSED);
+      await until(() => servers.isFree(name));
+    },
+
+    async "waits for a callback that stops at its signal, and records nothing"(locks, name) {
+      const { begun, finish, run } = work();
+      const rejected = assert.rejects(locks.once(name, "key", FOREVER, run), CLOSED);
+      let hasStopped = false;
+      (await begun).signal.onabort = () => {
+        setTimeout(() => {
+          hasStopped = true;
+          finish("cut short");
+        }, 300);
+      };
+      await locks.close();
+      assert.ok(hasStopped);
+      await rejected;
+      assert.deepEqual(await servers.client().once(name, "key", FOREVER, () => "ran"), RAN);
+      assert.deepEqual(warningsOf(name), []);
+    },
+
+    async "returns inside a callback, which keeps its lock"(locks, name) {
+      let wasFree: boolean | undefined;
+      const request = locks.request(name, async () => {
+        await locks.close();
+        wasFree = await servers.isFree(name);
+      });
+      await assert.rejects(request, CLOSED);
+      assert.equal(wasFree, false);
+    },
+
+    async "leaves `atMostMs` in force"(locks, name) {
+      const { begun, run } = work();
+      void locks.request(name, { atMostMs: 3000 }, run);
+      await begun;
+      const start = performance.now();
+      await locks.close();
+      await servers.client().request(name, () => undefined);
+      assert.ok(performance.now() - start > 2000, "`close` has freed the lock");
+    },
+
+    async "records a job that has succeeded in the same turn"(locks, name) {
+      const { begun, finish, run } = work();
+      const outcome = locks.once(name, "key", FOREVER, run);
+      await begun;
+      // Unlike a promise's continuation, an event handler is followed by ticks before microtasks.
+      setImmediate(() => {
+        finish("ran");
+        void locks.close();
+      });
+      assert.deepEqual(await outcome, RAN);
+      assert.deepEqual(await servers.client().once(name, "key", FOREVER, run), { ran: false });
+    },
+  };
+  await Promise.all(
+    Object.entries(CASES).map(([fact, body]) => t.test(fact, () => body(servers.client(), fact))),
+  );
+});
+
+test("the last client renews a callback's lock after `close`", PATIENCE, async (t) => {
+  const server = await mock(t);
+  const source = `await locks.request("a", async () => {
+      await locks.close();
+      console.log("closed");
+      await new Promise((resolve) => process.stdin.on("end", resolve).resume());
+    }).catch((error) => console.log(error.code))`;
+  const program = Program.script(t, [server.url], 4000, source);
+  assert.equal(await program.line(), "closed");
+  assert.equal(server.sessions.size, 1);
+  const renewals = server.count("renew");
+  await until(() => server.count("renew") > renewals + 1);
+  program.child.stdin.end();
+  assert.equal(await program.finish(), "lost");
+  await until(() => server.sessions.size === 0);
+});
+
+test("a request that outlasts `close` settles after its release", PATIENCE, async (t) => {
+  const { url, answered } = await mock(t);
+  const locks = new Client({ urls: url });
+  const request = locks.request("a", async ({ signal }) => {
+    void locks.close();
+    if (!signal.aborted) await once(signal, "abort");
+  });
+  await assert.rejects(request, CLOSED);
+  assert.ok(answered.includes("close"));
+});
+
+test("`close` waits for a recording through a failover", PATIENCE, async (t) => {
+  let backAt = Infinity;
+  const record = () => (performance.now() < backAt ? refusal(503, "not_ready") : DONE);
+  const { url, count } = await mock(t, { record });
+  const locks = new Client({ urls: url, timeoutMs: 60_000, leaseMs: LONG_LEASE_MS });
+  const outcome = locks.once("job", "key", FOREVER, () => "ran").catch(String);
+  await until(() => count("record"));
+  backAt = performance.now() + 2000;
+  await locks.close();
+  assert.ok(performance.now() >= backAt);
+  assert.deepEqual(await outcome, RAN);
+});
+
+test("`close` ends a recording after `timeoutMs`", PATIENCE, async (t) => {
+  const { url, count } = await mock(t, { record: () => undefined });
+  const locks = new Client({ urls: url, timeoutMs: 3000, leaseMs: LONG_LEASE_MS });
+  const error = { mayHaveHappened: true, message: /not confirmed: the client is closed/ };
+  const rejected = assert.rejects(
+    locks.once("job", "key", FOREVER, () => "ran"),
+    error,
+  );
+  await until(() => count("record"));
+  await locks.close();
+  await rejected;
+});
