@@ -149,7 +149,8 @@ test(
   PATIENCE,
   async (t) => {
     const server = await mock(t);
-    const source = `const block = (time) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, time);
+    const source = `const never = new Int32Array(new SharedArrayBuffer(4));
+    const block = (time) => Atomics.wait(never, 0, 0, time);
     const work = (lock) => {
       console.log("begun, lost:", lock.signal.aborted);
       while (!lock.signal.aborted) block(10);

@@ -330,6 +330,39 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
     await until(() => server.sessions.size === 0);
   },
 
+  async "after a long outage, the next reply closes a lost session, unless its work runs"(t) {
+    const leaseMs = 4000;
+    let isDown = false;
+    let closeAt = Infinity;
+    const names = new Map<unknown, string | null>();
+    const closed: unknown[] = [];
+    const away = refusal(503, "not_ready");
+    const server = await mock(t, {
+      try: (_, it, headers) => (names.set(headers["lock-session"], it.get("name")), GRANTED),
+      renew: () => (isDown ? away : RENEWED),
+      close(_, __, headers) {
+        closeAt = performance.now();
+        if (isDown) return away;
+        closed.push(names.get(headers["lock-session"]));
+        return DONE;
+      },
+    });
+    await using locks = client(server.url, { leaseMs });
+    const working = await locks.acquire("working");
+    const request = locks.request("ended", ({ signal }) => {
+      isDown = true;
+      return once(signal, "abort");
+    });
+    await assert.rejects(request, { code: "lost" });
+    await until(() => working.signal.aborted);
+    // Both sessions have given up their attempts to close, and so the client is silent.
+    await until(() => performance.now() > closeAt + 1.5 * leaseMs);
+    isDown = false;
+    await locks.request("next", () => undefined);
+    await until(() => closed.includes("next"));
+    assert.deepEqual(closed.filter(Boolean).slice(0, 2), ["ended", "next"]);
+  },
+
   async "an expiry is reported at the release"(t) {
     const server = await mock(t, { release: () => refusal(410, "session_ended") });
     const request = client(server.url).request("a", () => "done");

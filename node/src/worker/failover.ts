@@ -77,6 +77,9 @@ export class Servers {
   lastCauses = "";
   /** Begins with the server to which a call has last failed over. */
   #all: Server[];
+  /** The calls that wait for any other call to get a reply. */
+  readonly #deferred: Omit<Call, "deadline">[] = [];
+  #isSendingDeferred = false;
 
   constructor({ urls, files, timing }: Settings) {
     const credentials = {
@@ -95,6 +98,28 @@ export class Servers {
   /** Rejects with a `LockError`. That is `unavailable` at the deadline, or if the signal aborts. */
   call(call: Call): Promise<Reply> {
     return new Failover(this, this.#all, call).run();
+  }
+
+  /** Makes `call` once more when a server has next replied, so it dials nobody in an outage. */
+  defer(call: Omit<Call, "deadline">): void {
+    this.#deferred.push(call);
+  }
+
+  onReply(): void {
+    if (this.#deferred.length > 0 && !this.#isSendingDeferred) void this.#sendDeferred();
+  }
+
+  /** One at a time, as each call in flight takes a connection. */
+  async #sendDeferred(): Promise<void> {
+    this.#isSendingDeferred = true;
+    try {
+      for (let call; (call = this.#deferred.shift());) {
+        await this.call({ ...call, deadline: now() + this.timing.lease });
+      }
+    } catch {
+      // The servers are away again, so the other calls wait for the next reply.
+    }
+    this.#isSendingDeferred = false;
   }
 
   prefer(server: Server): void {
@@ -199,6 +224,7 @@ class Failover {
       if (!this.#settle) this.#call.onLate?.(reply);
       else if (server !== this.#server(0)) this.#servers.prefer(server);
       this.#end(reply);
+      this.#servers.onReply();
     } catch (error) {
       if (!this.#open.delete(attempt) || !this.#settle) return false;
       this.#fail(server, error);

@@ -341,7 +341,11 @@ export class Hold implements Entry, Contender, Grantee {
     this.#session?.retire();
     this.#contenders.remove(this);
     const freeAt = now() + this.#pool.servers.timing.lease;
-    this.#alarms.push(setAlarm(freeAt, () => this.#leave?.("cancel")));
+    const giveUp = () => {
+      if (this.#state === "holding" && this.#session) this.#session.mayHaveWork = true;
+      this.#leave?.("cancel");
+    };
+    this.#alarms.push(setAlarm(freeAt, giveUp));
   }
 
   /** Tells a holder of its loss, and returns whether that is news. */

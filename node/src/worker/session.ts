@@ -58,6 +58,8 @@ export class Session {
   isPolling = false;
   /** Whether a plain wait takes the place of that poll. It ends only at a grant of its own lock. */
   isWaitingOut = false;
+  /** Whether an entry has left without its holder's release, so that its work may still run. */
+  mayHaveWork = false;
   readonly #secret: string;
   readonly #onClose: (closing: Promise<void>) => void;
   readonly #entries = new Map<string, Entry>();
@@ -200,14 +202,22 @@ export class Session {
     await this.#release({ name });
   }
 
-  /** Tries for a lease, after which the session has ended anyway. Need not be awaited. */
+  /**
+   * Tries for a lease. Need not be awaited. Servers that come back later give the session a whole
+   * new lease, and the next request for its locks would wait that out, so they are told then.
+   */
   close(): Promise<void> {
     if (this.#closing !== undefined) return this.#closing;
     const deadline = now() + this.servers.timing.lease;
     const request = { method: "DELETE", path: "/v1/sessions", session: this.#secret } as const;
     this.#stop(CLOSED);
     this.#closing = this.servers.lanes.release.run(async () => {
-      await this.servers.call({ ...request, deadline, retriesDenied: true });
+      try {
+        await this.servers.call({ ...request, deadline, retriesDenied: true });
+      } catch (error) {
+        if (!this.mayHaveWork) this.servers.defer(request);
+        throw error;
+      }
     });
     this.#onClose(this.#closing.catch(() => undefined));
     return this.#closing;
