@@ -9,6 +9,7 @@
 
 mod acquisition;
 mod acquisitions;
+mod closing;
 mod commit_latency;
 mod current;
 pub(super) mod exit;
@@ -17,7 +18,6 @@ mod hold_limit;
 mod lease;
 pub(super) mod own;
 mod pending_acquisition;
-pub(super) mod releases;
 mod renewal;
 mod standby;
 mod task;
@@ -32,7 +32,9 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::lease::GuardState;
 
+pub(super) use self::acquisition::Usage;
 pub(super) use self::acquisitions::{Alternatives, GrantTerms};
+pub(super) use self::closing::ClosingSessions;
 pub(super) use self::current::{SessionHandle, Sessions};
 pub(super) use self::guard_view::GuardView;
 pub(super) use self::hold_limit::HoldLimit;
@@ -102,6 +104,11 @@ impl LeasedSession {
     /// a grant from the queue by a renewal: see `engine/leader/sessions.rs`.
     fn waits_briefly(&self) -> bool {
         self.lease.duration > WAITER_LEASE
+    }
+
+    /// A runtime that runs for as long as the session needs it, if any does.
+    fn background(&self) -> &Handle {
+        self.standby.as_ref().unwrap_or(&self.runtime)
     }
 
     /// Has the standby thread check often that the session's task runs, while the result is kept.

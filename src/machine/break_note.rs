@@ -1,7 +1,8 @@
 //! Who broke a lock and why, for the history of every server.
 //!
 //! The format of [`Command::Break`] is frozen. So a note travels beside the commands: after the end
-//! of a log entry, or in a method of its own between a pair. Nothing in the state depends on a note.
+//! of a log entry, or in a method of its own between a pair. Nothing in the state depends on a
+//! note.
 
 use std::sync::Arc;
 

@@ -153,7 +153,7 @@ async fn is_freed_early(
 }
 
 #[tokio::test]
-async fn a_shutdown_keeps_the_lock_of_a_thread_only_if_it_waits_for_the_thread() {
+async fn a_shutdown_keeps_the_lock_of_a_thread_whether_or_not_it_waits_for_the_thread() {
     assert!(!is_freed_early(compact_store, Duration::from_secs(1)).await);
 
     let without_tracker = async |clerk: Clerk| {
@@ -165,7 +165,7 @@ async fn a_shutdown_keeps_the_lock_of_a_thread_only_if_it_waits_for_the_thread()
         clerk.close().await;
         Ok(())
     };
-    assert!(is_freed_early(without_tracker, LEASE / 2).await);
+    assert!(!is_freed_early(without_tracker, Duration::from_secs(2)).await);
 }
 
 #[test]

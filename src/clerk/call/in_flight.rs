@@ -140,6 +140,8 @@ impl ServerList {
     /// Records the time of a reply if other calls may be queued. Otherwise it does not read the
     /// clock.
     pub(super) fn note_answer(&self) {
+        // Without a receiver, this only reads a counter.
+        let _ = self.answers.send(());
         if self.free_permits() <= CALLS_IN_FLIGHT - RELEASES_IN_FLIGHT {
             self.note_progress();
         }

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use futures::future::{FutureExt as _, join_all};
 use tokio::runtime;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
@@ -52,6 +52,8 @@ pub(in crate::clerk) struct ServerList {
     pub(in crate::clerk) progress: Mutex<Option<Instant>>,
     /// Notified when requests go to another connection, so that long polls move there too.
     pub(in crate::clerk) moved: Notify,
+    /// Changes whenever a server answers a call, while anybody listens.
+    pub(in crate::clerk) answers: watch::Sender<()>,
     /// The connections over which sessions are closed after this list is disconnected.
     pub(in crate::clerk) successor: Reconnected,
     pub(super) health_checks: Mutex<Vec<HealthChecks>>,
@@ -128,6 +130,7 @@ impl ServerList {
             queue: Mutex::new(Queue::new(CALLS_IN_FLIGHT)),
             progress: Mutex::default(),
             moved: Notify::new(),
+            answers: watch::Sender::default(),
             successor: Reconnected::default(),
             health_checks: Mutex::default(),
             discovers,
@@ -148,6 +151,7 @@ impl ServerList {
             queue: Mutex::new(Queue::new(CALLS_IN_FLIGHT)),
             progress: Mutex::default(),
             moved: Notify::new(),
+            answers: watch::Sender::default(),
             successor: Reconnected::default(),
             health_checks: Mutex::default(),
             state: Mutex::default(),

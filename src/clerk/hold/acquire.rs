@@ -19,7 +19,7 @@ use crate::clerk::call::driven::Driven;
 use crate::clerk::error::{AcquireError, LossReason, Unavailable};
 use crate::clerk::session::{
     AcquireAnswer, Alternatives, EntryTerms, GrantTerms, HoldLimit, PendingAcquisition,
-    SessionHandle, Turn, Waiter,
+    SessionHandle, Turn, Usage, Waiter,
 };
 use crate::config::HEDGE_DELAY;
 use crate::service::{AcquireAttributes, AcquireOptions, LockMode};
@@ -55,6 +55,7 @@ pub(super) struct AcquireTerms {
     pub(super) limits_reply: bool,
     /// How long the lock may be held; none for no limit.
     pub(super) at_most: Option<Duration>,
+    pub(super) usage: Usage,
 }
 
 impl AcquireTerms {
@@ -67,6 +68,7 @@ impl AcquireTerms {
             timeout: None,
             limits_reply: true,
             at_most: None,
+            usage: Usage::Bare,
         }
     }
 
@@ -102,6 +104,7 @@ impl AcquireTerms {
             ticket: None,
             alternatives: None,
             at_most: self.at_most,
+            usage: self.usage,
             shared_hold_limit: None,
             later_locks: 0,
         })
@@ -125,6 +128,7 @@ pub(super) struct TimedRequest {
     /// Set if only one of its locks is wanted.
     pub(super) alternatives: Option<Arc<Alternatives>>,
     at_most: Option<Duration>,
+    usage: Usage,
     /// Set if its locks are held together. Otherwise each grant has a hold limit of its own.
     shared_hold_limit: Option<HoldLimit>,
     /// How many locks it has yet to acquire after the current one.
@@ -270,7 +274,7 @@ impl TimedRequest {
         let sessions = &self.clerk.sessions;
         let shared = &self.clerk.shared;
         let Some(lease) = self.ticket else {
-            return sessions.current(shared, limit).await;
+            return sessions.current(shared, self.usage, limit).await;
         };
         // Pending releases of this lock finish first. Releasing a dropped ticket closes its
         // session, which makes room if the servers are at their session limit.
@@ -338,6 +342,7 @@ impl TimedRequest {
         GrantTerms {
             alternatives: self.alternatives.clone(),
             hold_limit: shared.or_else(|| self.at_most.map(HoldLimit::new)),
+            usage: self.usage,
         }
     }
 

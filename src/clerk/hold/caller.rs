@@ -16,7 +16,7 @@ impl Caller {
         task::try_id().map_or_else(|| Self::Thread(thread::current().id()), Self::Task)
     }
 
-    pub(super) const fn task(self) -> Option<task::Id> {
+    pub(in crate::clerk) const fn task(self) -> Option<task::Id> {
         match self {
             Self::Task(task) => Some(task),
             Self::Thread(_) => None,

@@ -19,8 +19,8 @@ use tokio::runtime::{Handle, Id};
 use tokio::task::{self, coop::unconstrained};
 use tokio::time::{Sleep, sleep};
 
-use super::releases::{IS_STANDBY, PendingReleases};
 use crate::clerk::call::driven::expect_runtime;
+use crate::clerk::call::pending_releases::{IS_STANDBY, PendingReleases};
 use crate::poison::locked;
 use crate::transport::Network;
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::acquisition::Acquisition;
 use super::{GuardState, LeasedSession};
 use crate::clerk::error::LossReason;
+use crate::clerk::hold::caller::Caller;
 use crate::types::LockName;
 
 /// What other tasks can see of a guard. It keeps neither the lock nor the session.
@@ -17,6 +18,10 @@ pub(in crate::clerk) struct GuardView {
 impl GuardView {
     pub(in crate::clerk) fn name(&self) -> &LockName {
         &self.acquisition.name
+    }
+
+    pub(super) fn is_held_by(&self, caller: Caller) -> bool {
+        self.acquisition.holder() == Some(caller)
     }
 
     pub(in crate::clerk) fn state(&self) -> GuardState {

@@ -44,8 +44,8 @@ struct OwnLock {
     task: Option<task::Id>,
     /// Whether a warning was logged since the last grant.
     has_warned: bool,
-    /// The shared guards that no warning was about, with their holders. Some may have ended.
-    readers: Vec<(Caller, GuardView)>,
+    /// The shared guards that no warning was about. Some may have ended.
+    readers: Vec<GuardView>,
 }
 
 impl OwnLocks {
@@ -75,20 +75,17 @@ impl OwnLocks {
         own.has_warned = false;
     }
 
-    /// Notes who holds a shared guard, after [`acquired`](Self::acquired).
-    pub(in crate::clerk) fn add_reader(&self, holder: Caller, guard: GuardView) {
+    /// Notes a shared guard, after [`acquired`](Self::acquired).
+    pub(in crate::clerk) fn add_reader(&self, guard: GuardView) {
         if let Some(own) = self.table().get_mut(guard.name()) {
-            own.add_reader(holder, guard);
+            own.add_reader(guard);
         }
     }
 
-    /// Notes that the current task has taken over `guard`.
-    pub(in crate::clerk) fn moved_here(&self, guard: GuardView) {
-        if let Some(own) = self.table().get_mut(guard.name()) {
+    /// Notes that the current task has taken over a guard of the lock `name`.
+    pub(super) fn moved_here(&self, name: &LockName) {
+        if let Some(own) = self.table().get_mut(name) {
             own.task = task::try_id();
-            if own.mode == LockMode::Shared {
-                own.add_reader(Caller::current(), guard);
-            }
         }
     }
 
@@ -151,7 +148,7 @@ impl OwnLocks {
         }
         if self.is_reader(name, caller) {
             self.change(name, |own| {
-                own.readers.retain(|(holder, _)| *holder != caller);
+                own.readers.retain(|guard| !guard.is_held_by(caller));
             });
             tracing::warn!(
                 "acquiring {name:?} waits for its own task, which holds it shared while a writer \
@@ -164,7 +161,7 @@ impl OwnLocks {
     fn is_reader(&self, name: &LockName, caller: Caller) -> bool {
         self.table().get(name).is_some_and(|own| {
             let mut readers = own.readers.iter();
-            readers.any(|(holder, guard)| *holder == caller && guard.state() != GuardState::Lost)
+            readers.any(|guard| guard.is_held_by(caller) && guard.state() != GuardState::Lost)
         })
     }
 
@@ -190,13 +187,13 @@ impl OwnLocks {
 
 impl OwnLock {
     /// Drops ended guards only when the list is full, which takes amortized constant time.
-    fn add_reader(&mut self, holder: Caller, guard: GuardView) {
+    fn add_reader(&mut self, guard: GuardView) {
         let readers = &mut self.readers;
         if readers.len() == readers.capacity() {
-            readers.retain(|(_, it)| it.state() != GuardState::Lost);
+            readers.retain(|it| it.acquisition.holder().is_some());
             readers.reserve(readers.len());
         }
-        readers.push((holder, guard));
+        readers.push(guard);
     }
 
     fn excludes(&self, mode: LockMode, weight: u32) -> bool {

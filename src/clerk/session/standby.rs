@@ -20,10 +20,10 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::releases::IS_STANDBY;
 use super::task::{release_dropped, renew_and_close};
 use super::{Kind, LeasedSession};
 use crate::clerk::call::driven::Driven;
+use crate::clerk::call::pending_releases::IS_STANDBY;
 use crate::clerk::call::server_list::ServerList;
 use crate::config::{LEASE_LEFT_TO_CHECK, LEASE_LEFT_TO_STANDBY, RELEASE_OVERDUE, URGENT_CHECK};
 use crate::poison::locked;
@@ -67,7 +67,7 @@ pub(super) fn start(session: &Arc<LeasedSession>) {
     let task = handover.clone();
     let running = Running(session.clone());
     session.runtime.spawn(async move {
-        let session = &*task.session;
+        let session = &task.session;
         let _running = running;
         tokio::select! {
             biased;
@@ -137,7 +137,7 @@ impl Handover {
 
     /// Runs on the thread until the session is closed.
     async fn stand_by(self: Arc<Self>) {
-        let session = &*self.session;
+        let session = &self.session;
         loop {
             tokio::select! {
                 biased;

@@ -21,10 +21,11 @@ use crate::config::{
 use crate::types::Seq;
 
 /// Renews the session until it ends, and then closes it.
-pub(super) async fn renew_and_close(session: &LeasedSession, servers: &Arc<ServerList>) {
+pub(super) async fn renew_and_close(session: &Arc<LeasedSession>, servers: &Arc<ServerList>) {
     let reason = tokio::select! {
         biased;
         reason = session.lease.lost() => reason,
+        () = session.drained() => LossReason::Closed,
         Err(reason) = Renewal { session, servers }.run() => reason,
         never = warn_of_risk(session) => match never {},
     };
@@ -36,11 +37,21 @@ pub(super) async fn renew_and_close(session: &LeasedSession, servers: &Arc<Serve
     } else {
         session.acquisitions.close();
         session.recordings.closed().await;
-        // A session that has expired by the local clock is closed too, so that the servers release
-        // its locks a little sooner. A resumed ticket is the exception, because another bearer may
-        // have taken over.
-        if is_given_up || (reason == LossReason::Expired && session.kind != Kind::Resumed) {
-            let _ = (session.close(servers, TimeLimit::new(CLOSE_SESSION_TIMEOUT))).await;
+        let limit = TimeLimit::new(CLOSE_SESSION_TIMEOUT);
+        if is_given_up {
+            let _ = session.close(servers, limit).await;
+        }
+        // The session of a resumed ticket stays open, because another bearer may have taken over.
+        let is_expired = reason == LossReason::Expired && session.kind != Kind::Resumed;
+        if is_expired && (session.has_work() || session.close(servers, limit).await.is_err()) {
+            let shared = session.shared.clone();
+            let closing = session.clone().close_when_reached();
+            session.background().spawn(async move {
+                tokio::select! {
+                    () = closing => {}
+                    () = shared.closed() => {}
+                }
+            });
         }
     }
     session.note_closed();

@@ -195,3 +195,17 @@ fn a_timeout_in_months_is_logged_unless_the_unit_is_spelled_out() {
     assert_eq!(lines.len(), 1, "{lines:?}");
     assert!(lines[0].contains("LOCK_TIMEOUT=5M: `M` means months"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn close_logs_each_lock_that_it_leaves_to_its_work() {
+    let pair = Pair::up().await;
+    let clerk = pair.clerk().await;
+    let _bare = clerk.acquire("bare").await.expect("granted");
+    let guard = clerk.acquire("x").await.expect("granted");
+    let mut work = Box::pin(guard.with_guard(async |_| std::future::pending::<()>().await));
+    assert!(work.as_mut().now_or_never().is_none());
+    let (log, _keeps) = Log::keep(Level::WARN);
+    clerk.close().await;
+    let told = r#"the clerk is closed, but the lock stays held until its work ends name="x""#;
+    assert_eq!(log.take(), [told]);
+}

@@ -2,6 +2,7 @@
 
 use super::fake::Kind;
 use super::*;
+use crate::config::CLOSE_SESSION_TIMEOUT;
 use crate::config::{LEASE, WAITER_LEASE};
 use crate::service::Acquired::Queued;
 use crate::types::View;

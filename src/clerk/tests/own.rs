@@ -1,5 +1,6 @@
 //! Warnings about requests that wait for their own clerk.
 
+use tokio::runtime::Handle;
 use tracing::Level;
 
 use super::logs::Log;
@@ -223,4 +224,20 @@ async fn a_reader_is_warned_of_a_guard_that_has_moved_to_its_thread_but_not_to_a
     take_over();
     read_behind_a_writer(&pair, &clerk, 60_000).await;
     assert_eq!(warnings.take().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_task_that_spawns_the_work_of_its_guards_is_not_warned() {
+    let pair = Pair::up().await;
+    let clerk = pair.clerk().await;
+    let (warnings, _keeps) = Log::keep(Level::WARN);
+    let reader = clerk.request("x").shared().acquire().await;
+    tokio::spawn((reader.expect("granted")).with_guard(async |_| sleep(4 * LIMIT).await));
+    read_behind_a_writer(&pair, &clerk, 10_000).await;
+    let mutex = clerk.mutex("y").expect("a name");
+    for _ in 0..3 {
+        let guard = mutex.lock().await.expect("granted");
+        tokio::spawn(guard.with_guard(async |_| sleep(LIMIT).await));
+    }
+    assert_eq!(warnings.take(), [""; 0]);
 }

@@ -4,7 +4,7 @@ use tokio::runtime::Runtime;
 
 use super::fake::Kind;
 use super::*;
-use crate::clerk::session::releases::PendingReleases;
+use crate::clerk::call::pending_releases::PendingReleases;
 use crate::config::OVERLOAD_REDIAL_DELAY;
 use crate::testkit::wait_until;
 

@@ -10,8 +10,8 @@ use crate::machine::{Command, SessionInfo};
 use crate::service::CallId;
 use crate::types::{LockName, Seq, SessionId};
 
-/// The lowest number that the leader gives to a call. It is not 0, because a read of the grants from
-/// 0 on is a renewal, and not the confirmation of one grant.
+/// The lowest number that the leader gives to a call. It is not 0, because a read of the grants
+/// from 0 on is a renewal, and not the confirmation of one grant.
 const FIRST_CALL: Seq = Seq(1);
 
 /// The calls in flight of each session, the oldest first.

@@ -6,12 +6,14 @@
 
 mod any;
 mod at_most;
+mod close;
 mod cut;
 #[expect(dead_code, reason = "only the scenarios ask for reports")]
 #[path = "../../scenarios/suite/engines.rs"]
 mod engines;
 mod expiry;
 mod fixture;
+mod given_up;
 mod inspect;
 mod linger;
 mod long_texts;

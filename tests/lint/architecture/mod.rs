@@ -334,6 +334,7 @@ const ARROWS: [(&str, &[&str]); 25] = [
             "types",
             "config",
             "service",
+            "protocol",
             "metrics",
             "transport",
             "rpc",

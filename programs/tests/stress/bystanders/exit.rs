@@ -56,7 +56,6 @@ pub(crate) async fn exit(stage: &Stage, driver: &Driver, turn: usize) -> Verdict
 /// A program waits for its own threads, so the ways of the blocking clients are left out.
 fn short_work(stage: &Stage, language: Language) -> Vec<Request> {
     let ways = language.ways().iter().copied().filter(|it| it.can_cancel());
-    let ways = ways.filter(|it| stage.has(language, *it));
     let ways = ways.chain((language == Language::Rust).then_some(Way::OnceOnThread));
     let request = |way| Request {
         key: "key".to_owned(),

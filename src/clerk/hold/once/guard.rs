@@ -10,6 +10,7 @@ use crate::clerk::Clerk;
 use crate::clerk::call::driven::expect_runtime;
 use crate::clerk::error::{LossReason, OnceError, ReleaseError};
 use crate::clerk::hold::guard::LockGuard;
+use crate::clerk::hold::with_lock::{Guards as _, run};
 use crate::types::Record;
 
 /// Whether a job has to run.
@@ -75,12 +76,8 @@ impl OnceGuard {
         self,
         job: impl AsyncFnOnce(&Self) -> Result<T, E>,
     ) -> Result<Result<T, E>, OnceError> {
-        self.move_to_current_task();
-        let output = tokio::select! {
-            biased;
-            reason = self.lost() => return Err(OnceError::Lost(reason)),
-            output = job(&self) => output,
-        };
+        let output = run(self.guards(), self.lost(), || job(&self)).await;
+        let output = output.map_err(OnceError::Lost)?;
         self.finish(output.is_ok()).await?;
         Ok(output)
     }
@@ -104,11 +101,11 @@ impl OnceGuard {
     ///
     /// # Cancel safety
     ///
-    /// Safe: after the first poll the recording continues in the background, until the clerk is
-    /// closed or the process exits.
+    /// Safe: after the first poll the recording continues in the background, until the process
+    /// exits, or [`close`](Clerk::close) stops waiting for it.
     pub async fn succeed(self) -> Result<(), OnceError> {
         expect_runtime();
-        let recorded = self.start_recording()?.await;
+        let recorded = self.start_recording().await;
         recorded.unwrap_or(Err(OnceError::Lost(LossReason::Closed)))
     }
 
@@ -148,7 +145,10 @@ impl OnceGuard {
         let runtime = self.acquisition.background().clone();
         let view = self.acquisition.view();
         let (blocks, unblocked) = oneshot::channel::<()>();
+        // The job ends on this thread, so that no later `close` can come between.
+        let marks = has_succeeded.then(|| self.acquisition.begin_recording());
         let finishing = runtime.spawn(async move {
+            let _marks = marks;
             let mut finished = pin!(self.finish(has_succeeded));
             tokio::select! {
                 biased;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{Acquisition, Acquisitions, Entry};
-use crate::clerk::session::releases::{PendingRelease, PendingReleases};
+use crate::clerk::call::pending_releases::{PendingRelease, PendingReleases};
 use crate::types::{LockName, Seq};
 
 #[derive(Debug)]

@@ -1,7 +1,8 @@
 //! The locks that a clerk has given up in any of its sessions, and has yet to release.
 //!
 //! Later requests for the same lock wait for such a release, so a clerk never queues behind itself.
-//! The [end of a runtime](super::exit) waits for all of them.
+//! A `lock` or `unlock` that was given up counts as one, while it could still overtake them. The
+//! end of a runtime waits for all of them.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
