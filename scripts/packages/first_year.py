@@ -121,7 +121,7 @@ class FirstYear:
             assert exit_code(client, "lockc run other -- true") == DENIED
             assert exit_code(client, "lockc run hello -- true") == 0
             self.expect_http(client)
-        self.operate("lockc run --once v1 db/migrate -- true")
+        self.operate("lockc run --once v1 --remember 1d db/migrate -- true")
         self.operate("lockc jobs export >records.json; lockc jobs import records.json")
         self.expect_scrapes()
 
@@ -243,5 +243,5 @@ class FirstYear:
             list(pool.map(lambda it: type_in(it, "root", start.text), self.site.servers))
         self.site.leader()
         self.operate("lockc unlock flag")  # fails if it is free
-        self.operate("lockc run --once v1 db/migrate -- false")  # fails if it runs again
+        self.operate("lockc run --once v1 --remember 1d db/migrate -- false")  # must not run
         assert "reports/demo" in self.operate("lockc jobs")

@@ -192,7 +192,7 @@ async fn recording_a_job_over_http_counts_as_one_call_of_the_quota() {
     let session = open(&client).await;
     refill_quota().await;
     let token = acquire(&session).await.expect("it is free");
-    let record = Occasion::Key("key".to_owned()).record(&job(), Remember::Default, UNIX_EPOCH);
+    let record = Occasion::Key("key".to_owned()).record(&job(), Remember::Forever, UNIX_EPOCH);
     let record = record.expect("a record");
     assert_counts_once(async || session.record(&job(), token, &record).await).await;
 }

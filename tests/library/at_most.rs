@@ -148,14 +148,19 @@ async fn the_limit_of_any_counts_from_the_grant_that_it_keeps() {
 #[tokio::test(start_paused = true)]
 async fn a_job_that_ends_within_the_margin_records_no_success() {
     let (_server, holder, rival) = start().await;
-    let begun = holder.once("job", "key").at_most(LIMIT).begin().await;
+    let begun = holder
+        .once("job", "key")
+        .remember_forever()
+        .at_most(LIMIT)
+        .begin()
+        .await;
     let job = begun.expect("free").due().expect("not done");
     sleep(LIMIT + MARGIN / 2).await;
     assert_eq!(
         job.succeed().await,
         Err(OnceError::Lost(LossReason::HeldTooLong))
     );
-    let again = rival.once("job", "key").begin().await;
+    let again = rival.once("job", "key").remember_forever().begin().await;
     assert!(again.expect("free").due().is_some());
 }
 
@@ -165,6 +170,7 @@ async fn a_job_that_ends_in_time_is_recorded_although_that_outlasts_its_limit() 
     let (uplink, holder) = server.distant_clerk(SLACK).await;
     let job = holder
         .once("job", "key")
+        .remember_forever()
         .at_most(LIMIT)
         .with_guard(async |_| {
             uplink.cut();
@@ -173,7 +179,7 @@ async fn a_job_that_ends_in_time_is_recorded_although_that_outlasts_its_limit() 
     let next = async {
         sleep(LIMIT + MARGIN * 2).await;
         uplink.mend();
-        rival.once("job", "key").begin().await
+        rival.once("job", "key").remember_forever().begin().await
     };
     let (recorded, next) = tokio::join!(job, next);
     assert_eq!(recorded, Ok(Ok(Some(()))));

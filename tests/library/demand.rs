@@ -282,7 +282,7 @@ fn tries(clerk: &Clerk, limit: Duration) -> Vec<(&'static str, BoxFuture<'static
     let one = |name| clerk.request(name).timeout(limit);
     let any = |name| clerk.request_any(["x", name]).timeout(limit);
     let all = clerk.request_all(["a", "b"]).timeout(limit);
-    let job = clerk.once("job", "key").timeout(limit);
+    let job = clerk.once("job", "key").remember_forever().timeout(limit);
     vec![
         ("one", error_of(one("c").try_acquire())),
         ("ticket", error_of(one("d").try_acquire_ticket(LEASE))),

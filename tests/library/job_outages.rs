@@ -161,7 +161,10 @@ async fn a_blocking_program_that_starts_in_an_outage_runs_its_job() {
     let builder = uplink.builder().timeout(SECOND / 2);
     let program = spawn_blocking(|| {
         let clerk = blocking::Clerk::connect_lazily(builder).expect("valid options");
-        let job = clerk.once("job", "key").timeout(REMEMBERED);
+        let job = clerk
+            .once("job", "key")
+            .remember_forever()
+            .timeout(REMEMBERED);
         job.with_lock(|_| Ok::<_, ()>("ran"))
     });
     sleep(SECOND).await;

@@ -29,6 +29,7 @@ async fn reports(clerk: Clerk) -> Result<(), Box<dyn std::error::Error>> {
         println!("done already");
     }
     let daily = clerk.once("reports/daily", "2031-04-05T01:00:00.000Z").timeout(wait);
+    let daily = daily.remember(Duration::from_hours(48));
     daily.with_guard(async |job| report(job.period()).await).await??;
     Ok(())
 }

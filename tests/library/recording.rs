@@ -23,7 +23,11 @@ async fn only_a_timeout_that_was_set_ends_the_wait_for_a_record_and_no_sooner_th
         let (uplink, builder) = server.distant_builder(ROUND_TRIP).await;
         let builder = set.into_iter().fold(builder, ClerkBuilder::timeout);
         let clerk = builder.connect().await.expect("it answers");
-        let once = clerk.once(format!("{set:?}"), "key").begin().await;
+        let once = clerk
+            .once(format!("{set:?}"), "key")
+            .remember_forever()
+            .begin()
+            .await;
         let job = once.expect("free").due().expect("not done");
         uplink.cut();
         let begun = Instant::now();
@@ -46,7 +50,11 @@ async fn a_job_that_loses_its_lock_at_any_step_of_its_recording_reports_that() {
         let (uplink, builder) = server.distant_builder(ROUND_TRIP).await;
         let clerk = builder.lease(LEASE / 5).connect().await;
         let begin = async |clerk: &Clerk| {
-            let once = clerk.once("job", replies.to_string()).begin().await;
+            let once = clerk
+                .once("job", replies.to_string())
+                .remember_forever()
+                .begin()
+                .await;
             once.expect("answered").due().expect("not done")
         };
         let job = begin(&clerk.expect("it answers")).await;

@@ -62,7 +62,7 @@ async fn measure(clerk: &Clerk, other: &Clerk, key: &str) -> Vec<(&'static str, 
     let (all, guards) = count(clerk.acquire_all(["a", "b", "c"])).await;
     drop(guards.expect("free"));
     let job = || {
-        let request = clerk.once("job", key);
+        let request = clerk.once("job", key).remember_forever();
         request.with_guard(async |_| Ok::<_, Infallible>(()))
     };
     let (run, ran) = count(job()).await;

@@ -102,7 +102,13 @@ impl Caller {
                 Call::Show => drop(self.clerk.show(name).await?),
                 Call::RenewTicket => drop(self.clerk.renew_ticket(&self.ticket).await?),
                 Call::Try => assert!(self.clerk.try_acquire(name).await?.acquired().is_some()),
-                Call::Job => drop(self.clerk.once(name, "key").begin().await?),
+                Call::Job => drop(
+                    self.clerk
+                        .once(name, "key")
+                        .remember_forever()
+                        .begin()
+                        .await?,
+                ),
             }
             Ok::<_, Error>(())
         };

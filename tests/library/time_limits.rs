@@ -114,7 +114,7 @@ async fn a_request_of_several_steps_ends_on_time_if_the_queue_fills_before_a_rea
         let _session = clerk.acquire("other").await.expect("free");
         let limit = SLOW * (steps + 1) + SLOW / 6;
         let any = clerk.request_any(["x", "y"]).timeout(limit).acquire();
-        let job = |name| clerk.once(name, "key").timeout(limit);
+        let job = |name| clerk.once(name, "key").remember_forever().timeout(limit);
         // The next step of each is a read. An acquire that gave up would make the batch give way.
         let requests = if steps == 1 {
             [
@@ -159,7 +159,10 @@ async fn ask_without_waiting(clerk: &Clerk, name: &str) -> Vec<Result<(), Error>
     let one = || clerk.request(name).timeout(Duration::ZERO);
     let any = clerk.request_any(["held", name]).timeout(Duration::ZERO);
     let all = clerk.request_all(["a", name]).timeout(Duration::ZERO);
-    let job = clerk.once(name, "key").timeout(Duration::ZERO);
+    let job = clerk
+        .once(name, "key")
+        .remember_forever()
+        .timeout(Duration::ZERO);
     vec![
         one().acquire().await.map(drop).map_err(Into::into),
         one().campaign().await.map(drop).map_err(Into::into),

@@ -39,7 +39,12 @@ async fn work(clerk: &Clerk, way: &str, limit: Duration) -> Result<(), Error> {
             sleep(WORK).await;
         }
         "job" => {
-            let _job = clerk.once("x", "key").timeout(limit).begin().await?;
+            let _job = clerk
+                .once("x", "key")
+                .remember_forever()
+                .timeout(limit)
+                .begin()
+                .await?;
             sleep(WORK).await;
         }
         "ticket" => {

@@ -71,7 +71,13 @@ async fn work_under_a_guard_takes_no_step_after_a_pause() {
     };
     assert_eq!(late_steps(mutex).await, 0);
     let job = async |clerk: Clerk| {
-        let job = clerk.once("x", "key").begin().await?.due().ok_or("done")?;
+        let job = clerk
+            .once("x", "key")
+            .remember_forever()
+            .begin()
+            .await?
+            .due()
+            .ok_or("done")?;
         let job = job.with_guard(async |_| -> io::Result<()> {
             work().await;
             Ok(())

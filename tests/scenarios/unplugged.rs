@@ -149,7 +149,12 @@ impl<K: Faults> Scene<K> {
 
 /// Starts a job that must run once, and returns whether it was due.
 async fn runs_the_job(clerk: &Clerk) -> bool {
-    let begun = clerk.once("job", "key").begin().await.expect("an answer");
+    let begun = clerk
+        .once("job", "key")
+        .remember_forever()
+        .begin()
+        .await
+        .expect("an answer");
     let Some(job) = begun.due() else { return false };
     job.succeed().await.expect("it is recorded");
     true

@@ -63,7 +63,7 @@ fn a_blocking_job_is_recorded_although_its_caller_and_its_runtime_have_gone(prog
     program.runtime().block_on(async {
         let (begun, has_begun) = channel();
         let (cancelled, is_cancelled) = sync_channel(1);
-        let job = program.clerk().await.once(&name, "key");
+        let job = program.clerk().await.once(&name, "key").remember_forever();
         let program = program.clone();
         let caller = tokio::spawn(job.with_guard_blocking(move |guard| {
             begun.send(()).expect("main waits");
@@ -76,6 +76,7 @@ fn a_blocking_job_is_recorded_although_its_caller_and_its_runtime_have_gone(prog
         assert!(caller.await.is_err_and(|it| it.is_cancelled()));
         cancelled.send(()).expect("the job waits");
     });
-    let again = program.rival(async |rival| rival.once(&name, "key").begin().await);
+    let again =
+        program.rival(async |rival| rival.once(&name, "key").remember_forever().begin().await);
     assert!(matches!(again, Ok(Once::Done)), "{again:?}");
 }

@@ -167,7 +167,10 @@ fn blocking_work_outlasts_main_and_its_lease_and_then_releases(program: &Program
 fn abandon_job(program: &Program, uplink: &Arc<Uplink>, lease: Duration, then: impl FnOnce()) {
     program.runtime().block_on(async {
         let clerk = uplink.builder().lease(lease).connect().await;
-        let job = clerk.expect("an answer").once(program.job(), "key");
+        let job = clerk
+            .expect("an answer")
+            .once(program.job(), "key")
+            .remember_forever();
         let uplink = uplink.clone();
         let (succeed, has_succeeded) = channel();
         let job = job.with_guard_blocking(move |_| {

@@ -75,7 +75,7 @@ pub(crate) async fn session(context: &Context, number: usize, owners: &Owners, r
 /// All owners offer the same job for a second.
 fn current_job(name: &LockName) -> Record {
     let key = Occasion::Key(now().as_secs().to_string());
-    key.record(name, Remember::Default, UNIX_EPOCH)
+    key.record(name, Remember::For(Duration::from_hours(24)), UNIX_EPOCH)
         .expect("a short name")
 }
 

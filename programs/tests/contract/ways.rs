@@ -245,7 +245,7 @@ fn lockc() -> Vec<Way> {
     vec![
         run("lockc-run", "", &[]),
         run("lockc-run-any", "--any", &[Any]).variant(Holding),
-        run("lockc-run-once", "--once key", &[Once]).variant(Session),
+        run("lockc-run-once", "--once key --remember 1d", &[Once]).variant(Session),
         run(
             "lockc-run-forever",
             "--once key --remember forever",

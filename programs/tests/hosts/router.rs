@@ -65,7 +65,7 @@ fn set_at_router(lan: &Lan, setting: &str, value: u8) {
 /// before the router forwards again. Returns how often the job has run in the end.
 fn runs_in_an_outage(lan: &Lan, serving: &[Host]) -> usize {
     set_at_router(lan, "ip_forward", 0);
-    let line = "--servers=a:5100,b:5100 --timeout=90s run --once=key job -- echo ran";
+    let line = "--servers=a:5100,b:5100 --timeout=90s run --once=key --remember 1d job -- echo ran";
     let args: Vec<_> = line.split(' ').collect();
     let mut jobs = [A, B].map(|host| (host, lan.spawn(host, LOCKC, &args)));
     let_pass(lan, SHORT_OUTAGE);

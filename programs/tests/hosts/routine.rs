@@ -20,7 +20,7 @@ fn restart_both(options: &[&str]) {
             lan.ask_silent_name_server(host, 5);
         }
         lan.start_pair(options);
-        let job = "run --once key migration -- echo ran";
+        let job = "run --once key --remember 1d migration -- echo ran";
         assert_eq!(printed(lockc(&lan, job)), "ran\n");
         lan.server(first).terminate();
         lan.wait_logged(last, "standalone");

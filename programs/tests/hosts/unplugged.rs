@@ -65,7 +65,7 @@ pub(crate) fn local_holders() {
     let hold = |number| hold_on(&lan, Host::A, &format!("local/{number}"));
     let holders: Vec<_> = (0..12).map(hold).collect();
     let remote = hold_on(&lan, Host::C, "contended");
-    let job = "run --once key job -- echo ran";
+    let job = "run --once key --remember 1d job -- echo ran";
     while_unplugged(&lan, Host::A, LONG_OUTAGE, || {
         assert_eq!(printed(lockc(&lan, job)), "ran\n");
     });
@@ -80,7 +80,7 @@ pub(crate) fn local_holders() {
 
 fn loses_nothing(lan: &Lan, host: Host, outage: Duration) {
     let holder = hold(lan);
-    let job = "run --once key job -- echo ran";
+    let job = "run --once key --remember 1d job -- echo ran";
     while_unplugged(lan, host, outage, || {
         assert_eq!(printed(lockc(lan, "lock flag")), "true\n");
         assert_eq!(printed(lockc(lan, job)), "ran\n");

@@ -49,6 +49,14 @@ pub enum OnceError {
         humantime::format_duration(*.0)
     )]
     InvalidRemember(Duration),
+    /// The job has a key, but neither [`remember`](crate::clerk::OnceRequest::remember) nor
+    /// [`remember_forever`](crate::clerk::OnceRequest::remember_forever). The job was not begun.
+    #[error(
+        "a job with a key must say how long its success is remembered: add `.remember_forever()` \
+         to never run it again for this key, or a time such as \
+         `.remember(Duration::from_hours(24))`"
+    )]
+    NoRemember,
 }
 
 impl OnceError {

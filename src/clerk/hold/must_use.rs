@@ -12,7 +12,8 @@
 //! let _all_tried = clerk.request_all(["x"]).try_acquire().await?;
 //! let _broken = clerk.break_lock("x", token, "why").await?;
 //! let _ticket = clerk.acquire_ticket("x", std::time::Duration::MAX).await?;
-//! clerk.once("x", "key").with_guard(async |_| "7".parse::<u8>()).await??;
+//! let job = clerk.once("x", "key").remember_forever();
+//! job.with_guard(async |_| "7".parse::<u8>()).await??;
 //! # Ok(())
 //! # }
 //! ```
@@ -77,7 +78,8 @@
 //! #![deny(unused_must_use)]
 //! # use lockservice::Clerk;
 //! # async fn example(clerk: Clerk) -> Result<(), Box<dyn std::error::Error>> {
-//! clerk.once("x", "key").with_guard(async |_| "7".parse::<u8>()).await?;
+//! let job = clerk.once("x", "key").remember_forever();
+//! job.with_guard(async |_| "7".parse::<u8>()).await?;
 //! # Ok(())
 //! # }
 //! ```

@@ -126,7 +126,14 @@ async fn a_request_without_a_grant_has_its_wait_and_outcome_and_logs_nothing_els
             "ticket" => drop(request.acquire_ticket(LEASE).await),
             "all" => drop(clerk.request_all(["x"]).timeout(LIMIT).acquire().await),
             "any" => drop(clerk.request_any(["x"]).timeout(LIMIT).acquire().await),
-            "job" => drop(clerk.once("x", "key").timeout(LIMIT).begin().await),
+            "job" => drop(
+                clerk
+                    .once("x", "key")
+                    .remember_forever()
+                    .timeout(LIMIT)
+                    .begin()
+                    .await,
+            ),
             "mutex" => drop(timeout(LIMIT, clerk.mutex("x").expect("valid").lock()).await),
             _ => drop(timeout(LIMIT, clerk.acquire("x")).await),
         }

@@ -96,7 +96,12 @@ async fn a_guard_belongs_to_the_task_that_runs_its_work() {
     only_the_work_is_told(&warnings, wait_after(Duration::ZERO), work).await;
 
     pair.a.on_acquires([Granted(Token(3)), Queued, Queued]);
-    let job = clerk.once("x", "key").begin().await.expect("answered");
+    let job = clerk
+        .once("x", "key")
+        .remember_forever()
+        .begin()
+        .await
+        .expect("answered");
     let job = job.due().expect("it has not run");
     let nested = wait_after(3 * LIMIT);
     let work = job.with_guard(async |_| nested.map(Err::<(), ()>).await);

@@ -96,7 +96,11 @@ async fn a_thread_of_a_blocking_clerk_gives_up_every_kind_of_lock() {
         let any = holder.request_any(["any"]).at_most(LIMIT).acquire();
         let all = holder.as_async().request_all(["all"]).at_most(LIMIT);
         let all = holder.block_on(all.acquire());
-        let job = holder.once("job", "key").at_most(LIMIT).begin();
+        let job = holder
+            .once("job", "key")
+            .remember_forever()
+            .at_most(LIMIT)
+            .begin();
         let job = job.expect("free").due().expect("not done");
         hang.block_this_thread();
         assert_eq!(one.expect("free").state(), GuardState::Lost);

@@ -1,10 +1,11 @@
 //! Jobs that succeed once for each key or period.
 
 use std::cell::Cell;
+use std::str::FromStr as _;
 use std::time::{Duration, UNIX_EPOCH};
 
 use futures::future::join_all;
-use lockservice::{AcquireError, Clerk, Once, OnceError, OnceGuard, OnceRequest};
+use lockservice::{AcquireError, Clerk, Once, OnceError, OnceGuard, OnceRequest, blocking};
 use tokio::time::sleep;
 
 use super::fixture::{Engine, LONG, Replicas, has_waiters};
@@ -13,6 +14,11 @@ use super::fixture::{Engine, LONG, Replicas, has_waiters};
 fn period(clerk: &Clerk, second: u64) -> OnceRequest {
     let request = clerk.once_per("job", Duration::from_secs(1));
     request.at(UNIX_EPOCH + Duration::from_secs(second))
+}
+
+/// The job `job` for `key`.
+fn keyed(clerk: &Clerk, key: &str) -> OnceRequest {
+    clerk.once("job", key).remember(Duration::from_hours(24))
 }
 
 async fn due(request: OnceRequest) -> OnceGuard {
@@ -26,11 +32,38 @@ async fn is_done(request: OnceRequest) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_key_without_remember_is_refused_and_both_offered_calls_work() {
+    let replicas = Engine::BOTH[0].simulate().await;
+    let clerk = replicas.clerk(LONG).await;
+    let job = clerk.once("job", "key");
+    let ran = job.clone().with_guard(async |_| Err::<(), _>("it ran"));
+    assert_eq!(ran.await, Err(OnceError::NoRemember));
+    assert!(!OnceError::NoRemember.was_begun());
+
+    let message = OnceError::NoRemember.to_string();
+    assert!(message.contains("`.remember_forever()`"));
+    drop(due(job.clone().remember_forever()).await);
+    assert!(message.contains("`.remember(Duration::from_hours(24))`"));
+    drop(due(job.remember(Duration::from_hours(24))).await);
+}
+
+#[test]
+fn a_blocking_key_without_remember_is_refused_without_a_server() {
+    let nowhere = lockservice::Servers::from_str("unix:/nonexistent/lockd.sock");
+    let builder = Clerk::builder(nowhere.expect("an address"));
+    let clerk = blocking::Clerk::connect_lazily(builder).expect("valid options");
+    let ran = clerk
+        .once("job", "key")
+        .with_lock(|_| Err::<(), _>("it ran"));
+    assert_eq!(ran, Err(OnceError::NoRemember));
+}
+
+#[tokio::test(start_paused = true)]
 async fn candidates_run_until_one_succeeds_and_only_a_break_forgets_that() {
     for engine in Engine::BOTH {
         let mut replicas = engine.simulate().await;
         let clerk = replicas.clerk(LONG).await;
-        drop(due(clerk.once("job", "key")).await);
+        drop(due(keyed(&clerk, "key")).await);
         let runs = Cell::new(0);
         let candidate = async |_| {
             let job = async |guard: &OnceGuard| {
@@ -38,7 +71,7 @@ async fn candidates_run_until_one_succeeds_and_only_a_break_forgets_that() {
                 let run = runs.replace(runs.get() + 1);
                 if run < 2 { Err(run) } else { Ok(run) }
             };
-            clerk.once("job", "key").run(job).await.expect("an answer")
+            keyed(&clerk, "key").run(job).await.expect("an answer")
         };
         let mut outputs = join_all((0..8).map(candidate)).await;
         outputs.retain(Option::is_some);
@@ -49,8 +82,8 @@ async fn candidates_run_until_one_succeeds_and_only_a_break_forgets_that() {
 
         let killed = replicas.kill_leader().await;
         let late = replicas.clerk(LONG).await;
-        assert!(is_done(late.once("job", "key")).await);
-        drop(due(late.once("job", "another key")).await);
+        assert!(is_done(keyed(&late, "key")).await);
+        drop(due(keyed(&late, "another key")).await);
 
         if let Replicas::Cluster(cluster) = &mut replicas {
             let all: Vec<_> = cluster.servers().ids().collect();
@@ -61,13 +94,13 @@ async fn candidates_run_until_one_succeeds_and_only_a_break_forgets_that() {
                 cluster.run(server);
             }
             cluster.wait_whole().await;
-            assert!(is_done(late.once("job", "key")).await);
+            assert!(is_done(keyed(&late, "key")).await);
         }
         let record = late.show("job/.once/key").await.expect("an answer");
         let token = record.entries[0].token.expect("it is held");
         let broken = late.break_lock(record.name, token, "run it again").await;
         assert!(broken.expect("an answer").is_broken());
-        drop(due(late.once("job", "key")).await);
+        drop(due(keyed(&late, "key")).await);
     }
 }
 

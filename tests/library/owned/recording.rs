@@ -9,12 +9,22 @@ use tokio::time::Instant;
 use super::fixture::{CALLS, Engine, LONG, assert_took, has_waiters};
 
 async fn due(clerk: &Clerk, key: &str) -> OnceGuard {
-    let once = clerk.once("job", key).begin().await.expect("an answer");
+    let once = clerk
+        .once("job", key)
+        .remember_forever()
+        .begin()
+        .await
+        .expect("an answer");
     once.due().expect("it is due")
 }
 
 async fn is_done(clerk: &Clerk, key: &str) -> bool {
-    let once = clerk.once("job", key).timeout(LONG).begin().await;
+    let once = clerk
+        .once("job", key)
+        .remember_forever()
+        .timeout(LONG)
+        .begin()
+        .await;
     matches!(once.expect("an answer"), Once::Done)
 }
 
@@ -24,10 +34,13 @@ async fn a_success_is_recorded_although_its_caller_is_cancelled_during_a_cut() {
         let replicas = engine.simulate().await;
         let (holder, uplink) = replicas.clerk_with_uplink(LONG).await;
         let (succeed, has_succeeded) = oneshot::channel();
-        let job = holder.once("job", "key").with_guard(async |_| {
-            uplink.cut();
-            succeed.send(())
-        });
+        let job = holder
+            .once("job", "key")
+            .remember_forever()
+            .with_guard(async |_| {
+                uplink.cut();
+                succeed.send(())
+            });
         tokio::select! {
             result = job => panic!("no server is reachable: {result:?}"),
             _ = has_succeeded => {}
@@ -86,10 +99,16 @@ async fn a_waiter_whose_time_ends_behind_another_key_finds_the_success_of_its_ow
         let replicas = engine.simulate().await;
         let clerk = replicas.clerk(LONG).await;
         let running = due(&clerk, "a").await;
-        let _next = tokio::spawn(clerk.once("job", "b").begin());
+        let _next = tokio::spawn(clerk.once("job", "b").remember_forever().begin());
         has_waiters(&clerk, "job", 1).await;
         let begun = Instant::now();
-        let waiter = tokio::spawn(clerk.once("job", "a").timeout(LEASE).begin());
+        let waiter = tokio::spawn(
+            clerk
+                .once("job", "a")
+                .remember_forever()
+                .timeout(LEASE)
+                .begin(),
+        );
         has_waiters(&clerk, "job", 2).await;
         running.succeed().await.expect("it is held");
         let found = waiter.await.expect("no panic");

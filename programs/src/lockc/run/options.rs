@@ -76,7 +76,7 @@ pub(in crate::lockc) struct RunOptions {
         conflicts_with = "once"
     )]
     pub(super) time_zone: Option<TimeZone>,
-    /// Like --once-per, for a key such as a date or a version
+    /// Like --once-per, for a key such as a date or a version; requires --remember
     #[arg(
         long,
         value_name = "KEY",
@@ -98,7 +98,7 @@ pub(in crate::lockc) struct RunOptions {
         conflicts_with = "once"
     )]
     pub(super) at: Option<At>,
-    /// How long a success is remembered, or `forever`; default: a day for --once
+    /// How long a success is remembered, or `forever`; required with --once
     ///
     /// Whole seconds, from a second or one period to 3660d. The default for --once-per is two
     /// periods, and at least a period and a minute; for a duration of up to a day, at most a day.

@@ -27,13 +27,7 @@ pub(super) fn skipped(options: &RunOptions, occurrence: Option<&Occurrence>) {
 pub(super) fn recorded(options: &RunOptions, lifetime: Lifetime) {
     let name = options.name.as_str();
     let time = how_long(lifetime);
-    let is_default = options.remember.is_none() && options.once.is_some();
-    let hint = if is_default {
-        " (--remember sets another time)"
-    } else {
-        ""
-    };
-    let message = format!("{name} has succeeded, which is remembered {time}{hint}");
+    let message = format!("{name} has succeeded, which is remembered {time}");
     say(options, &message);
 }
 

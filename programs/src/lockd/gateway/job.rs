@@ -9,9 +9,25 @@ use crate::jobs::{self, PeriodError};
 use lockservice::clerk::{Occasion, OnceError, Remember};
 use lockservice::types::{LockName, Record};
 
+const NO_REMEMBER: &str = "`once` requires `remember`: add `remember=forever` to never run the job \
+    again for this key, or a time such as `remember=1d`";
+
+/// The request of a job that has the parameters.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum JobStep {
+    /// The acquire, which precedes the work.
+    Acquire,
+    /// The recording, which follows the work.
+    Record,
+}
+
 impl Parameters {
     /// Takes `once`, `once_per`, `at` and `remember`, and returns the record of the job `name`.
-    pub(super) fn job(&mut self, name: &LockName) -> Result<Option<Record>, Failure> {
+    pub(super) fn job(
+        &mut self,
+        name: &LockName,
+        step: JobStep,
+    ) -> Result<Option<Record>, Failure> {
         let key = self.take("once", |key| Ok::<_, Infallible>(key.to_owned()))?;
         let period = self.take("once_per", |text| {
             jobs::period(text).map_err(|error| match error {
@@ -37,9 +53,15 @@ impl Parameters {
             (Some(key), None, None) => (Occasion::Key(key), UNIX_EPOCH),
             (None, Some(period), Some(at)) => (Occasion::Period(period), at),
         };
-        let record = occasion.record(name, remember.unwrap_or(Remember::Default), at);
+        let default = match (step, &occasion) {
+            // The work is done, so a refusal of its recording would make the job run twice.
+            (JobStep::Record, Occasion::Key(_)) => Remember::Forever,
+            _ => Remember::Default,
+        };
+        let record = occasion.record(name, remember.unwrap_or(default), at);
         record.map(Some).map_err(|error| {
             let parameter = match (&error, occasion) {
+                (OnceError::NoRemember, _) => return invalid(NO_REMEMBER),
                 (OnceError::InvalidRemember(_), _) => "remember",
                 (_, Occasion::Key(_)) => "once",
                 (_, Occasion::Period(_)) => "once_per",

@@ -1,6 +1,5 @@
 //! The drivers of the async client. Each way is written as the manual shows it.
 
-use std::convert::identity;
 use std::pin::{Pin, pin};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -165,7 +164,7 @@ async fn attempt(way: &str, it: Attempt) -> Outcome {
         "all" => all(it).await,
         "any" => any(it).await,
         "any-on-thread" => any_on_thread(it).await,
-        "once" => once(it, identity).await,
+        "once" => once(it, for_a_day).await,
         "once-forever" => once(it, OnceRequest::remember_forever).await,
         "once-on-thread" => once_on_thread(it).await,
         "ticket" => hold_ticket(resumed_ticket(&it).await?, it).await,
@@ -302,7 +301,7 @@ async fn held_mutex(it: Attempt) -> Outcome {
 }
 
 async fn held_once(it: Attempt) -> Outcome {
-    let request = limited!(at_most!(it.clerk.once(name(), "key")), it.limit);
+    let request = limited!(for_a_day(at_most!(it.clerk.once(name(), "key"))), it.limit);
     let guard = request.begin().await?.due().ok_or_else(not_due)?;
     let job = async |job: &OnceGuard| {
         it.work(job.token(), || job.state()).await;
@@ -312,7 +311,7 @@ async fn held_once(it: Attempt) -> Outcome {
 }
 
 async fn once_on_thread(it: Attempt) -> Outcome {
-    let request = limited!(at_most!(it.clerk.once(name(), "key")), it.limit);
+    let request = limited!(for_a_day(at_most!(it.clerk.once(name(), "key"))), it.limit);
     let job = |job: &OnceGuard| -> Outcome {
         it.work_on_thread(job.token(), || job.state());
         Ok(())
@@ -394,4 +393,8 @@ impl Attempt {
         }
         IS_ON_THREAD.store(false, Ordering::SeqCst);
     }
+}
+
+const fn for_a_day(request: OnceRequest) -> OnceRequest {
+    request.remember(Duration::from_hours(24))
 }

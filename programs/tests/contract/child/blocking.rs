@@ -59,7 +59,10 @@ impl Driver {
             "with-lock" => self.with_lock(),
             "all" => self.all(),
             "any" => self.any(),
-            "once" => self.once(self.clerk.once(name(), "key")),
+            "once" => {
+                let day = Duration::from_hours(24);
+                self.once(self.clerk.once(name(), "key").remember(day))
+            }
             "once-forever" => self.once(self.clerk.once(name(), "key").remember_forever()),
             "any-ticket" => self.any_ticket(),
             "ticket" => self.ticket(),

@@ -61,12 +61,9 @@ fn command_line(request: &Request) -> Command {
     let wait = request.wait_ms.map(Duration::from_millis);
     lockc.args(wait.map(|it| format!("--wait={}", it.as_secs_f64())));
     lockc.args(request.at_most_ms.map(|it| format!("--at-most={it}ms")));
-    lockc.args(
-        request
-            .way
-            .is_job()
-            .then(|| format!("--once={}", request.key)),
-    );
+    if request.way.is_job() {
+        lockc.args([&format!("--once={}", request.key), "--remember=1d"]);
+    }
     lockc.args((request.way == Way::Any).then_some("--any"));
     lockc.args(&request.names).arg("--");
     lockc.arg(current_exe().expect("this program has a path"));

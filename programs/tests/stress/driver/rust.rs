@@ -19,6 +19,9 @@ use super::{after, block_on, report, serve};
 use crate::protocol::{Event, LEASE, Outcome, Request};
 use crate::ways::Way;
 
+/// How long the success of a job is remembered: longer than any run.
+const REMEMBER: Duration = Duration::from_hours(24);
+
 /// Any outcome but [`Outcome::Done`] is an error.
 type Attempted = Result<(), Outcome>;
 
@@ -90,7 +93,12 @@ impl Program {
                 .with_guard(work)
                 .await?),
             Way::Once => {
-                let job = limited!(self.clerk.once(it.names[0].as_str(), &it.key), it);
+                let job = limited!(
+                    self.clerk
+                        .once(it.names[0].as_str(), &it.key)
+                        .remember(REMEMBER),
+                    it
+                );
                 let ran = job.with_guard(async |job| -> Attempted {
                     work(job).await;
                     Ok(())
@@ -111,7 +119,12 @@ impl Program {
                     .await?)
             }
             Way::OnceOnThread => {
-                let job = limited!(self.clerk.once(it.names[0].as_str(), &it.key), it);
+                let job = limited!(
+                    self.clerk
+                        .once(it.names[0].as_str(), &it.key)
+                        .remember(REMEMBER),
+                    it
+                );
                 let it = it.clone();
                 let ran = job.with_guard_blocking(move |job| -> Attempted {
                     begin(&it, job).run_on_thread();
@@ -196,10 +209,12 @@ fn hold_blocking(it: &Request) -> Attempted {
     };
     let name = it.names[0].as_str();
     if it.way.is_job() {
-        let ran = limited!(clerk.once(name, &it.key), it).with_lock(|job| -> Attempted {
-            begin_with(it, job.token(), || job.state()).run_on_thread();
-            Ok(())
-        });
+        let ran = limited!(clerk.once(name, &it.key).remember(REMEMBER), it).with_lock(
+            |job| -> Attempted {
+                begin_with(it, job.token(), || job.state()).run_on_thread();
+                Ok(())
+            },
+        );
         return ran??.ok_or(Outcome::Skipped);
     }
     let request = limited!(clerk.request(name), it);

@@ -178,7 +178,7 @@ async fn a_released_export_matches_its_data_and_is_imported_whole() {
 
 fn assert_job_is_remembered(site: &Site, source: &str) {
     for (key, code) in [("done", 0), ("due", 1)] {
-        let line = format!("run --once {key} {source}/job -- false");
+        let line = format!("run --once {key} --remember 1d {source}/job -- false");
         site.lockc(&line).assert().code(code);
     }
 }

@@ -138,7 +138,7 @@ def take_locks(prefix: str, http: str) -> Iterator[str]:
     run(f"lockc lock '{prefix}/unowned ü'")
     run(f"lockc lock {prefix}/unlocked && lockc unlock {prefix}/unlocked")
     run_as_example(f"lockc run --at-least 24h --value kept {prefix}/retained -- true")
-    run_as_example(f"lockc run --once done {prefix}/job -- true")
+    run_as_example(f"lockc run --once done --remember 1d {prefix}/job -- true")
     run_as_example(f"lockc run --once-per 1d {prefix}/job -- true")
     run_as_example(f"lockc run --once weeks --remember 14d {prefix}/job -- true")
     run_as_example(f"lockc run --once forever --remember forever {prefix}/job -- true")

@@ -8,7 +8,7 @@ use super::api::Api;
 use crate::support::group::{Group, TIMEOUT};
 
 const RECORD: &str = "POST /v1/locks/record";
-const KEY: &str = "name=job&once=key";
+const KEY: &str = "name=job&once=key&remember=1d";
 
 async fn record(api: &Api, server: usize, session: &str, job: &str, token: u64) -> (u16, Value) {
     let form = format!("{job}&token={token}");
@@ -47,7 +47,7 @@ async fn a_job_that_one_client_has_done_is_done_for_all() {
         succeed(&api, "name=job&once_per=1h&at=1933124401").await;
         run("--once-per 1h --at @1933124400", "false");
         succeed(&api, "name=job&once=v42&remember=forever").await;
-        run("--once v42", "false");
+        run("--once v42 --remember 1d", "false");
         let holder = &show(&api, "job/.once/v42").await["holders"][0];
         assert_eq!(holder["value"], "remember=forever");
         assert_eq!(holder["retained_seconds"], 36_500 * 86_400_u64);
@@ -87,7 +87,7 @@ async fn the_next_candidate_runs_after_a_failure_and_the_others_keep_nothing_aft
 
 #[tokio::test]
 async fn a_late_copy_of_an_acquire_ends_no_reported_grant() {
-    const NEXT: &str = "name=job&once=next&poll=true";
+    const NEXT: &str = "name=job&once=next&remember=1d&poll=true";
     for group in [Group::pair(), Group::cluster()] {
         let api = Api::start(group).await;
         let first = api.open(0, "lease=1h").await;
@@ -128,7 +128,7 @@ async fn a_grant_that_only_a_renewal_has_shown_is_freed_unless_its_session_did_t
         assert_eq!(api.try_acquire(0, &waiter, &poll).await.0, 202);
         assert_eq!(record(&api, 0, &runner, KEY, token).await.0, 204);
         assert_eq!(api.release(0, &runner, "name=job").await, 204);
-        let next = "name=job&once=next&poll=true";
+        let next = "name=job&once=next&remember=1d&poll=true";
         assert_eq!(api.try_acquire(0, &runner, next).await.0, 202);
 
         renew(&waiter).await;
@@ -143,8 +143,8 @@ async fn a_candidate_does_not_wait_for_another_key_once_its_own_is_done() {
     let api = Api::start(Group::pair()).await;
     let holder = api.open(0, "lease=1h").await;
     let token = api.acquire(0, &holder, "name=job").await;
-    let form = format!("{KEY}&lease=1h&wait=1h&remember=4s");
-    let (waited, ()) = tokio::join!(api.try_acquire(1, "", &form), async {
+    let form = "name=job&once=key&lease=1h&wait=1h&remember=4s";
+    let (waited, ()) = tokio::join!(api.try_acquire(1, "", form), async {
         api.has_waiters(0, "job", 1).await;
         assert_eq!(record(&api, 0, &holder, KEY, token).await.0, 204);
     });
@@ -217,7 +217,7 @@ async fn a_job_that_has_begun_is_recorded_at_the_limit_of_locks() {
         succeed(&api, KEY).await;
         let other = api.send(
             0,
-            "POST /v1/locks/acquire?name=job&once=other&lease=9s",
+            "POST /v1/locks/acquire?name=job&once=other&remember=1d&lease=9s",
             "",
             "",
         );
@@ -238,7 +238,7 @@ async fn a_job_does_not_begin_without_the_right_to_its_record() {
     let group = group.with(&[format!("--access={}", file.display())]);
     let api = Api::start_on_sockets(group).await;
     let session = api.open(0, "").await;
-    let exact = "name=exact&once=key";
+    let exact = "name=exact&once=key&remember=1d";
     assert_eq!(api.try_acquire(0, &session, exact).await.0, 403);
     let token = api.acquire(0, &session, "name=exact").await;
     assert_eq!(record(&api, 0, &session, exact, token).await.0, 403);
@@ -259,6 +259,26 @@ async fn a_ticket_runs_no_job_and_a_lock_is_no_record() {
     api.acquire(0, "", "name=job/.once/key&lease=1h").await;
     let (status, refused) = record(&api, 0, &session, KEY, token).await;
     assert_eq!((status, &refused["error"]), (409, &json!("record_held")));
+}
+
+#[tokio::test]
+async fn a_key_without_remember_is_refused_before_the_work_and_kept_forever_after_it() {
+    let api = Api::start(Group::pair()).await;
+    let session = api.open(0, "").await;
+    for (key, advice) in [("a", "remember=forever"), ("b", "remember=1d")] {
+        let job = format!("name=job&once={key}");
+        let (status, refused) = api.try_acquire(0, &session, &job).await;
+        let message = refused["message"].as_str().unwrap_or_default();
+        let is_offered = message.contains(&format!("`{advice}`"));
+        assert!(status == 400 && is_offered, "{refused}");
+        assert_eq!(show(&api, "job").await["state"], "free");
+
+        let token = api.acquire(0, &session, &format!("{job}&{advice}")).await;
+        assert_eq!(record(&api, 0, &session, &job, token).await.0, 204);
+        api.release(0, &session, "name=job").await;
+        let kept = show(&api, &format!("job/.once/{key}")).await;
+        assert_eq!(kept["holders"][0]["value"], "remember=forever");
+    }
 }
 
 #[tokio::test]
@@ -292,8 +312,12 @@ async fn a_bad_parameter_is_named() {
         refuses("POST /v1/locks/acquire", form, named).await;
         refuses(RECORD, &format!("{form}&token=1"), named).await;
     }
-    refuses("POST /v1/locks/acquire", "once=k&mode=shared", "mode").await;
-    refuses("POST /v1/locks/acquire", "once=k&permits=2", "permits").await;
+    for (form, named) in [
+        ("once=k&remember=1d&mode=shared", "mode"),
+        ("once=k&remember=1d&permits=2", "permits"),
+    ] {
+        refuses("POST /v1/locks/acquire", form, named).await;
+    }
     refuses(RECORD, "once=k", "token").await;
     refuses(RECORD, "token=1", "once").await;
 }

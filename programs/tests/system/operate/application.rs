@@ -5,8 +5,8 @@ use crate::support::program::Program;
 
 /// The arguments of `lockc run` for each job. The last has text that a shell would interpret.
 const JOBS: [&str; 6] = [
-    "--once k -- -hyphen",
-    "--once k/.once-per/5s/7 nested --",
+    "--once k --remember 1d -- -hyphen",
+    "--once k/.once-per/5s/7 --remember 1d nested --",
     "--once v42 --remember forever db/migrate --",
     "--once-per 1h --at 2031-04-05 reports/hourly --",
     "--once-per 30d --remember 30d --at 2031-04-05 reports/monthly --",

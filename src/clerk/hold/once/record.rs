@@ -15,7 +15,7 @@ const LONGEST_PERIOD: Duration = Duration::from_hours(366 * 24);
 /// How long a request wants its success remembered.
 #[derive(Debug, Clone, Copy)]
 pub enum Remember {
-    /// As long as suits its key or period.
+    /// As long as suits its period. A key has no default: none suits both versions and event ids.
     Default,
     /// For this time.
     For(Duration),
@@ -37,7 +37,8 @@ impl Occasion {
     ///
     /// # Errors
     ///
-    /// [`OnceError`] if no record can cover the key, the period or the time to remember.
+    /// [`OnceError`] if no record can cover the key, the period or the time to remember, or if a
+    /// key has no such time.
     pub fn record(
         &self,
         job: &LockName,
@@ -76,7 +77,7 @@ impl Occasion {
                 return Err(OnceError::InvalidRemember(time));
             }
             (Remember::For(time), _) => time,
-            (Remember::Default, Self::Key(_)) => day,
+            (Remember::Default, Self::Key(_)) => return Err(OnceError::NoRemember),
             (Remember::Default, &Self::Period(length)) if length > day => 2 * length,
             // The default is capped at a day, so that the record needs no value.
             (Remember::Default, &Self::Period(length)) => day.min(length + length.max(LEAST_SKEW)),
@@ -93,6 +94,11 @@ mod tests {
         let job = LockName::new("job").expect("a name");
         let now = UNIX_EPOCH + Duration::from_secs(now);
         occasion.record(&job, Remember::Default, now)
+    }
+
+    fn for_a_day(occasion: &Occasion) -> Result<Record, OnceError> {
+        let job = LockName::new("job").expect("a name");
+        occasion.record(&job, Remember::For(Lifetime::DAY.duration()), UNIX_EPOCH)
     }
 
     /// All releases must agree on the names of records, or a job would run once for each release.
@@ -117,8 +123,10 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_remembered_for_a_day() {
-        let record = record(&Occasion::Key("2031-04-05".into()), 0).expect("a record");
+    fn a_key_requires_a_time_to_remember() {
+        let key = Occasion::Key("2031-04-05".into());
+        assert_eq!(record(&key, 0), Err(OnceError::NoRemember));
+        let record = for_a_day(&key).expect("a record");
         assert_eq!(record.name.as_str(), "job/.once/2031-04-05");
         assert_eq!((record.period, record.lifetime), (None, Lifetime::DAY));
     }
@@ -151,7 +159,7 @@ mod tests {
             let refused = record(&Occasion::Period(period), 0);
             assert_eq!(refused, Err(OnceError::InvalidPeriod(period)));
         }
-        let key = |bytes| record(&Occasion::Key("k".repeat(bytes)), 0);
+        let key = |bytes| for_a_day(&Occasion::Key("k".repeat(bytes)));
         assert_eq!(key(0), Err(OnceError::EmptyKey));
         assert!(key(1_014).is_ok());
         assert_eq!(key(1_015), Err(OnceError::TooLong { bytes: 1_025 }));

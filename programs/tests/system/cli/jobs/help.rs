@@ -51,7 +51,7 @@ async fn the_export_of_the_help_keeps_the_last_copy_in_an_outage_and_after_a_los
     let mut group = Group::pair();
     group.start_all().await;
     let export = example(&group, "lockc jobs", "lockc jobs export").await;
-    let save = format!("lockc run -q --once k a -- true; {export}");
+    let save = format!("lockc run -q --once k --remember 1d a -- true; {export}");
     group.script(&save).await.expect(0, "");
     let saved_at = UnixTime::from(SystemTime::now());
     let saved = exports(&group);

@@ -66,7 +66,7 @@ async fn three_late_replicas_run_each_of_twenty_periods_once_through_a_leader_ch
 #[tokio::test]
 async fn the_next_candidate_runs_after_a_failure_a_death_or_a_loss() {
     on_both_engines(async |group| {
-        let run = |words: &str| format!("exec lockc run --once key job {words}");
+        let run = |words: &str| format!("exec lockc run --once key --remember 1d job {words}");
         group.script(&run("-- sh -c 'exit 3'")).await.expect(3, "");
 
         let mut dying = group.start_script(&run("--lease 3s -- sh -c 'echo runs; cat'"));
@@ -82,7 +82,7 @@ async fn the_next_candidate_runs_after_a_failure_a_death_or_a_loss() {
         assert_eq!(broken.exited().await.code(), Some(75));
 
         let job = run("-- echo runs");
-        let said = "job has succeeded, which is remembered for 1 day (--remember sets";
+        let said = "job has succeeded, which is remembered for 1 day\n";
         assert_eq!(group.script(&job).await.expect(0, said), "runs\n");
         let said = "lockc: not run: job has succeeded already for the key `key`\n";
         assert_eq!(group.script(&job).await.expect(0, said), "");
@@ -108,7 +108,7 @@ async fn a_job_needs_only_the_right_to_lock_a_prefix_and_is_refused_before_it_ru
         let mut group = group.with(&[format!("--access={}", file.display())]);
         group.start_all().await;
         for (words, code, said, printed) in [
-            ("--once k jobs/a -q", 0, "", "runs\n"),
+            ("--once k --remember 1d jobs/a -q", 0, "", "runs\n"),
             ("--once-per 366days jobs/a", 0, "for 732 days\n", "runs\n"),
             ("--once-per 1h jobs/a", 0, "for 2 hours\n", "runs\n"),
             (
@@ -119,14 +119,29 @@ async fn a_job_needs_only_the_right_to_lock_a_prefix_and_is_refused_before_it_ru
             ),
             ("--once-per 2h --remember 1h jobs/a", 2, "one period", ""),
             ("--once-per 0 jobs/a", 2, "from a second", ""),
-            ("--once k jobs/a", 0, "succeeded already", ""),
-            ("--once k exact", 77, "and exact/.once*", ""),
-            ("--once '' jobs/a", 2, "must not be empty", ""),
+            ("--once k --remember 1d jobs/a", 0, "succeeded already", ""),
+            ("--once k --remember 1d exact", 77, "and exact/.once*", ""),
+            ("--once '' --remember 1d jobs/a", 2, "must not be empty", ""),
             ("--once-per 367d jobs/a", 2, "366 days", ""),
             ("--once-per 1.5 jobs/a", 2, "whole seconds", ""),
         ] {
             let script = format!("lockc run {words} -- echo runs");
             assert_eq!(group.script(&script).await.expect(code, said), printed);
         }
+    }
+}
+
+#[tokio::test]
+async fn a_key_without_remember_is_refused_and_both_offered_options_work() {
+    let mut group = Group::pair();
+    group.start_all().await;
+    for (key, advice, said) in [
+        ("a", "--remember forever", "remembered forever"),
+        ("b", "--remember 1d", "remembered for 1 day"),
+    ] {
+        let run = |options| format!("lockc run --once {key} {options} job -- echo runs");
+        let refused = group.script(&run("")).await;
+        assert_eq!(refused.expect(2, &format!("`{advice}`")), "");
+        assert_eq!(group.script(&run(advice)).await.expect(0, said), "runs\n");
     }
 }

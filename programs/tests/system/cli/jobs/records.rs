@@ -46,13 +46,13 @@ async fn json_of(group: &Group, script: &str) -> Value {
 async fn a_row_has_the_last_success_of_a_job_and_who_runs_and_waits() {
     on_both_engines(async |group| {
         let done = "export LOCK_SESSION_NAME=ann
-            lockc run -q --once v9 db/a -- true; lockc run -q --once v10 db/a -- true
-            lockc run -q --once v11 db/a -- false; lockc run --at-least 1h db/no-job -- true
+            lockc run -q --once v9 --remember 1d db/a -- true; lockc run -q --once v10 --remember 1d db/a -- true
+            lockc run -q --once v11 --remember 1d db/a -- false; lockc run --at-least 1h db/no-job -- true
             lockc run -q --once-per 1h --at @7200 db/b -- true
-            lockc run --at-least 1h db/b -- true; lockc run -q --once k other -- true";
+            lockc run --at-least 1h db/b -- true; lockc run -q --once k --remember 1d other -- true";
         output(&group, done).await;
         let start = |who| {
-            let run = format!("exec lockc run -q --session-name {who} --once v11 db/a");
+            let run = format!("exec lockc run -q --session-name {who} --once v11 --remember 1d db/a");
             group.start_script(&format!("{run} -- sh -c 'echo {who}; cat'"))
         };
         let mut running = start("bob");
@@ -165,7 +165,8 @@ async fn the_monitor_of_a_schedule_passes_after_the_due_run_and_not_after_a_back
 #[tokio::test]
 async fn the_list_warns_of_a_job_with_records_of_a_schedule_and_a_duration() {
     on_both_engines(async |group| {
-        let apart = "lockc run -q --once-per 1h a -- true; lockc run -q --once v1 a -- true
+        let apart =
+            "lockc run -q --once-per 1h a -- true; lockc run -q --once v1 --remember 1d a -- true
             lockc run -q --once-per @hourly b -- true; lockc jobs";
         output(&group, apart).await;
         let mixed = group.script("lockc run -q --once-per @hourly a -- true; lockc jobs");
@@ -225,7 +226,8 @@ async fn an_import_keeps_times_and_lifetimes_and_completes_one_that_was_killed()
         }
         let why = json_of(&group, "lockc why --json c").await;
         assert_eq!(why["last_success"], record("c/.once/k", 5, FOREVER));
-        let run = "for job in a b c d; do lockc run -q --once k $job -- echo $job; done";
+        let run =
+            "for job in a b c d; do lockc run -q --once k --remember 1d $job -- echo $job; done";
         assert_eq!(output(&group, run).await, "d\n");
 
         save(&group, now(), [record("a/.once/k", 6, HOUR)]);
@@ -260,7 +262,7 @@ async fn a_bad_file_changes_nothing_and_one_from_windows_is_read() {
     let utf16: Vec<_> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
     fs::write(&path, utf16).expect("a file");
     output(&group, IMPORT).await;
-    output(&group, "lockc run -q --once k ü -- false").await;
+    output(&group, "lockc run -q --once k --remember 1d ü -- false").await;
 }
 
 #[tokio::test]

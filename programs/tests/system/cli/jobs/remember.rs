@@ -7,7 +7,7 @@ use lockservice_test_support::launch::Launch;
 
 use crate::support::group::{Group, TIMEOUT};
 
-const DAILY: &str = "--once today daily";
+const DAILY: &str = "--once today --remember 1d daily";
 const WEEKLY: &str = "--once-per 7d --at 2031-04-05 weekly";
 const MIGRATION: &str = "--once v42 --remember forever db/migrate";
 
@@ -83,7 +83,7 @@ async fn a_migration_and_a_weekly_job_run_once_across_restarts_and_jumps_of_the_
     }
     assert!(records(&group, "weekly").await.contains("13 days left"));
     assert!(records(&group, "db/migrate").await.contains("  forever"));
-    assert!(!runs(&group, "--once v42 db/migrate").await);
+    assert!(!runs(&group, "--once v42 --remember 1d db/migrate").await);
     let why = group.script("lockc why db/migrate").await.expect(0, "");
     let record = "db/migrate/.once/v42 skips runs for the same key or period forever";
     assert!(

@@ -44,7 +44,7 @@ async fn a_period_can_be_chosen_and_a_slow_job_builds_no_backlog() {
         assert_eq!(group.script(&at("@10799")).await.expect(0, ""), "");
         assert_eq!(group.script(&at("@7199")).await.expect(0, ""), "3600\n");
 
-        let unexpanded = group.script("lockc run -q --once '$(date +%F)' a -- true");
+        let unexpanded = group.script("lockc run -q --once '$(date +%F)' --remember 1d a -- true");
         unexpanded.await.expect(0, "no shell has expanded it");
     })
     .await;
@@ -72,7 +72,7 @@ async fn standbys_take_over_after_an_outage_that_outlasts_their_lease_and_timeou
     signal_all(Signal::STOP);
     let late = group.start_script(&job);
     Ended::of(impatient).await.expect(69, "no server answered");
-    let limited = group.script(&plain("--once key -w 2")).await;
+    let limited = group.script(&plain("--once key --remember 1d -w 2")).await;
     limited.expect(69, "no server answered");
     signal_all(Signal::CONT);
 
@@ -95,7 +95,7 @@ async fn standbys_take_over_after_an_outage_that_outlasts_their_lease_and_timeou
 async fn only_a_timeout_that_was_set_ends_the_wait_for_a_record() {
     on_both_engines(async |group| {
         let start = |name: &str| {
-            let run = "unset LOCK_TIMEOUT; exec lockc run -q --lease 5s --once key";
+            let run = "unset LOCK_TIMEOUT; exec lockc run -q --lease 5s --once key --remember 1d";
             group.start_script(&format!("{run} {name} -- sh -c 'echo begun; cat'"))
         };
         let mut patient = start("a");

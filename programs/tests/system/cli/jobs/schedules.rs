@@ -19,7 +19,8 @@ async fn a_scheduled_time_is_a_key_that_outlasts_the_next_two() {
         assert_eq!(friday.expect(0, "for 97 hours"), "1617930000\n");
         let weekend = in_berlin("2021-04-12T02:59:59+02:00").await;
         assert_eq!(weekend.expect(0, "began at 2021-04-09T01:00:00Z"), "");
-        let by_key = group.script("lockc run --once 2021-04-09T01:00:00.000Z job -- false");
+        let by_key =
+            group.script("lockc run --once 2021-04-09T01:00:00.000Z --remember 1d job -- false");
         by_key.await.expect(0, "succeeded already");
 
         let in_chicago = run("--at 2021-04-09 --remember 2d").await;

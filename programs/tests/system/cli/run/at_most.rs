@@ -28,9 +28,9 @@ async fn a_command_that_ignores_sigterm_keeps_its_lock_until_it_is_killed_after_
 async fn a_job_that_exits_with_0_at_its_limit_records_no_success() {
     let fixture = Fixture::new().await;
     let script = "trap 'exit 0' TERM; sleep 1000 & wait";
-    let code = fixture.code("--lease 1h --at-most 3s --once key x", script);
+    let code = fixture.code("--lease 1h --at-most 3s --once key --remember 1d x", script);
     assert_eq!(code.await, Some(75));
-    let in_time = "--at-most 1h --once key x";
+    let in_time = "--at-most 1h --once key --remember 1d x";
     assert_eq!(fixture.code(in_time, "exit 7").await, Some(7));
     assert_eq!(fixture.code(in_time, "exit 0").await, Some(0));
     assert_eq!(fixture.code(in_time, "exit 7").await, Some(0));

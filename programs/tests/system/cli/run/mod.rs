@@ -303,7 +303,7 @@ async fn a_run_that_is_interrupted_while_it_waits_leaves_the_queue() {
 async fn a_signal_ends_the_wait_for_the_record_of_a_job_only_after_the_timeout() {
     let mut fixture = Fixture::new().await;
     for (timeout, is_recorded) in [("1h", true), ("5s", false)] {
-        let words = format!("--timeout {timeout} --lease 1h --once key {timeout}");
+        let words = format!("--timeout {timeout} --lease 1h --once key --remember 1d {timeout}");
         let mut run = fixture.run(&words, "echo ready; read go");
         run.says("ready").await;
         let watchdog = run.watchdog().await;

@@ -7,7 +7,7 @@ use crate::support::program::next_line;
 async fn a_wait_has_a_line_with_the_holder_and_one_at_the_grant_only_if_asked_for() {
     for command in [
         "run --verbose x -- true",
-        "run --verbose --once key -q x -- true",
+        "run --verbose --once key --remember 1d -q x -- true",
         "run --verbose --any x -- true",
         "acquire --verbose --lease 1s x",
     ] {
@@ -31,7 +31,10 @@ async fn a_wait_has_a_line_with_the_holder_and_one_at_the_grant_only_if_asked_fo
 async fn a_job_that_is_done_reports_no_grant() {
     let fixture = Fixture::new().await;
     for is_due in [true, false] {
-        let (_, err) = fixture.run("--verbose --once key x", "true").rest().await;
+        let (_, err) = fixture
+            .run("--verbose --once key --remember 1d x", "true")
+            .rest()
+            .await;
         assert_eq!(err.contains("acquired x"), is_due, "{err}");
     }
 }

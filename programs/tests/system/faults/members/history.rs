@@ -30,6 +30,7 @@ async fn make_history(servers: &Servers) {
             "run",
             "--once",
             "v1",
+            "--remember=1d",
             "jobs/released",
             "--",
             "/bin/sh",

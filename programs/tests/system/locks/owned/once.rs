@@ -19,12 +19,12 @@ async fn a_holder_that_has_lost_its_lock_unawares_never_shows_a_record() {
         let clerk = group.clerk().await;
         let mut watch = clerk.watch("job/");
         assert_eq!(watch.changes_now().await.expect("an answer"), []);
-        let job = due(clerk.once("job", "key")).await;
+        let job = due(clerk.once("job", "key").remember_forever()).await;
         let words = format!("break job --reason test --token {}", job.token());
         group.lockc(&[]).args(words.split(' ')).assert().success();
         let lost = OnceError::Lost(LossReason::Broken);
         assert_eq!(job.succeed().await, Err(lost));
-        drop(due(clerk.once("job", "key")).await);
+        drop(due(clerk.once("job", "key").remember_forever()).await);
 
         assert_eq!(clerk.lock("job/end").await, Ok(true));
         let first = watch.next().await.expect("an answer");

@@ -6,12 +6,22 @@ use super::LONG;
 use crate::support::group::Group;
 
 async fn due(clerk: &Clerk, key: &str) -> OnceGuard {
-    let once = clerk.once("job", key).begin().await.expect("an answer");
+    let once = clerk
+        .once("job", key)
+        .remember_forever()
+        .begin()
+        .await
+        .expect("an answer");
     once.due().expect("it is due")
 }
 
 async fn is_done(clerk: &Clerk, key: &str) -> bool {
-    let once = clerk.once("job", key).timeout(LONG).begin().await;
+    let once = clerk
+        .once("job", key)
+        .remember_forever()
+        .timeout(LONG)
+        .begin()
+        .await;
     matches!(once.expect("an answer"), Once::Done)
 }
 
@@ -26,7 +36,7 @@ async fn at_the_limit_of_locks_a_job_is_either_recorded_or_not_begun() {
             assert_eq!(due(&clerk, key).await.succeed().await, Ok(()), "{key}");
             assert!(is_done(&clerk, key).await);
         }
-        let refused = clerk.once("job", "d").begin().await;
+        let refused = clerk.once("job", "d").remember_forever().begin().await;
         assert!(!refused.expect_err("there is no room").was_begun());
     }
 }
