@@ -9,6 +9,7 @@ use std::str::FromStr;
 use super::options::{self, OptionError, Options, SHARED, VALUE, WEIGHT};
 use crate::lockc::locks::{Reason, ReasonError};
 use crate::lockc::{broken, change};
+use crate::records;
 use crate::text::abridged;
 use crate::view::locks::prefix;
 use lockservice::service::Verb;
@@ -59,8 +60,8 @@ const LONGEST_ECHO: usize = 60;
 pub(super) const HELP: &str = "acquire NAME [--shared] [--value TEXT] | try NAME [--shared] \
     [--value TEXT] | permit N NAME [--weight N] [--value TEXT] | try-permit N NAME [--weight N] \
     [--value TEXT] | elect NAME [--value TEXT] | update NAME --value TEXT | release NAME | lock \
-    NAME | unlock NAME | ls [PREFIX] | show NAME | why NAME | watch [PREFIX] | break NAME TOKEN \
-    REASON | help; each is answered in one line";
+    NAME | unlock NAME | ls [PREFIX] | show NAME | why NAME | watch [PREFIX] | break NAME \
+    [--record] TOKEN REASON | help; each is answered in one line";
 
 /// Why a line is not a valid [`ShellCommand`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -81,6 +82,11 @@ pub(in crate::lockc) enum ShellCommandError {
         u32::MAX
     )]
     Permits { text: String },
+    #[error(
+        "this is the record of a job's success: to let the job run again, write break NAME \
+         --record TOKEN REASON"
+    )]
+    Record,
     #[error(transparent)]
     Reason(#[from] ReasonError),
     #[error(transparent)]
@@ -159,8 +165,12 @@ fn update(rest: &str) -> Result<ShellCommand, ShellCommandError> {
 
 fn breaking(rest: &str) -> Result<ShellCommand, ShellCommandError> {
     let (name, rest) = split(rest);
-    let (token, reason) = split(rest);
     let name = LockName::new(name)?;
+    let (token, reason) = match split(rest) {
+        ("--record", rest) => split(rest),
+        _ if records::split(&name).is_some() => return Err(ShellCommandError::Record),
+        words => words,
+    };
     let token = token.parse().map_err(|_| ShellCommandError::Token {
         text: token.to_owned(),
     })?;

@@ -314,3 +314,27 @@ fn an_import_reads_from_a_socket() {
     let said = String::from_utf8(output.expect("it runs").stderr).expect("text");
     assert!(said.contains("empty"), "{said}");
 }
+
+#[tokio::test]
+async fn a_break_removes_a_record_only_with_the_option_that_its_refusal_names() {
+    let mut group = Group::pair();
+    group.start_all().await;
+    let command = "lockc break NAME OPTION --token TOKEN --reason old 2>&1";
+    let shell = "echo break NAME OPTION TOKEN old | lockc shell";
+    for job in ["--once v1 --remember forever", "--once-per 1h --at @7200"] {
+        let run = format!("lockc run -q {job} job -- echo runs");
+        for (script, code) in [(command, 2), (shell, 0)] {
+            assert_eq!(output(&group, &run).await, "runs\n");
+            let record = &group.lockc_json(&["ls", "--json", "job/"])["locks"][0];
+            let script = script
+                .replace("NAME", &record["name"].to_string())
+                .replace("TOKEN", &record["holders"][0]["token"].to_string());
+            let refused = group.script(&script.replace("OPTION", "")).await;
+            assert!(refused.out.contains("--record"), "{refused:?}");
+            refused.expect(code, "");
+            assert_eq!(output(&group, &run).await, "");
+            let advised = script.replace("OPTION", "--record");
+            assert_eq!(output(&group, &advised).await, "true\n");
+        }
+    }
+}

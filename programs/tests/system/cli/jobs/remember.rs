@@ -93,7 +93,8 @@ async fn a_migration_and_a_weekly_job_run_once_across_restarts_and_jumps_of_the_
 
     let listed = group.lockc_json(&["ls", "--json", "db/migrate/.once"]);
     let token = &listed["locks"][0]["holders"][0]["token"];
-    let forget = format!("lockc break db/migrate/.once/v42 --token {token} --reason again");
+    let forget =
+        format!("lockc break --record db/migrate/.once/v42 --token {token} --reason again");
     group.script(&forget).await.expect(0, "");
     assert!(runs(&group, MIGRATION).await);
 }
