@@ -158,3 +158,42 @@ fn a_date_selects_the_first_run_of_that_local_day() {
         assert_eq!(period.map(|it| it.start), Some(time(start)));
     }
 }
+
+/// The days of April 2031, which begins on a Tuesday, on which a period begins.
+fn days_of_april(schedule: &str) -> Vec<i8> {
+    let all = starts(schedule, "UTC", "2031-04-01T00:00Z");
+    let april = all.take_while(|it| *it < time("2031-05-01T00:00Z"));
+    april
+        .map(|it| TimeZone::UTC.to_datetime(it).day())
+        .collect()
+}
+
+#[test]
+fn ambiguous_day_fields_are_refused_with_a_spelling_for_each_meaning() {
+    for (schedule, both, either) in [
+        (
+            "0 3 1-7 * */7",
+            &[6][..],
+            &[1, 2, 3, 4, 5, 6, 7, 13, 20, 27][..],
+        ),
+        ("0 3 */10 * MON", &[21], &[1, 7, 11, 14, 21, 28]),
+        ("0 3 */12 * */7", &[13], &[1, 6, 13, 20, 25, 27]),
+    ] {
+        let message = Schedule::parse(schedule).expect_err(schedule).to_string();
+        let offered = message.split('\'').skip(1).step_by(2);
+        let days: Vec<_> = offered.map(days_of_april).collect();
+        assert_eq!(days, [both, either], "{message}");
+    }
+}
+
+#[test]
+fn day_fields_with_one_meaning_are_accepted() {
+    for (schedule, days) in [
+        ("0 3 */10 * *", &[1, 11, 21][..]),
+        ("0 3 */10 * ?", &[1, 11, 21]),
+        ("0 3 * * */7", &[6, 13, 20, 27]),
+        ("0 3 1 */3 SUN", &[1, 6, 13, 20, 27]),
+    ] {
+        assert_eq!(days_of_april(schedule), days, "{schedule}");
+    }
+}

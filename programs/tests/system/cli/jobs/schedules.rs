@@ -53,6 +53,7 @@ async fn a_bad_schedule_or_zone_is_a_usage_error_that_names_the_cause() {
         ("'0 24 1 1 1'", "hour (0-23)"),
         ("'*/0 * * * *'", "zero"),
         ("'0 3 30 2 *'", "never fires"),
+        ("'0 3 1-7 * */7'", "--once-per '0 3 1-7 * +*/7' if both"),
         ("@reboot", "expected @hourly"),
         ("1month", "@monthly"),
         ("@daily --time-zone Europe/Bärlin", "unknown time zone"),
