@@ -10,6 +10,7 @@
 //! environment. A group with a member that is older than the command, such as the group of
 //! `lockc run`, never belongs to the job.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
 use std::{fmt, mem};
 
@@ -78,14 +79,14 @@ impl Origin {
         (process.started, pid.as_raw_pid()) < (self.started, self.group.leader().as_raw_pid())
     }
 
-    /// Returns the job's groups in the process session `session`, each with whether a nested
-    /// `lockc run` supervises it. `is_known`: whether a process is the job's, whoever its parent.
+    /// Returns the job's groups in the process session `session`, each with the number of nested
+    /// runs above it. `is_known`: whether a process is the job's, whoever its parent.
     fn groups(
         &self,
         table: &Table,
         session: i32,
         is_known: impl Fn(Pid, &Process) -> bool,
-    ) -> BTreeMap<i32, bool> {
+    ) -> BTreeMap<i32, usize> {
         let is_watchdog = |process: &Process| process.name == WATCHDOG;
         let watchdogs = table.values().filter(|it| is_watchdog(it));
         let supervisors: HashSet<_> = watchdogs.filter_map(|it| it.parent).collect();
@@ -111,8 +112,8 @@ impl Origin {
             let line = || lineage(table, pid).take_while(|(pid, it)| !self.is_older(*pid, it));
             if line().any(|(pid, it)| is_root(pid, it)) || line().any(|(pid, it)| is_known(pid, it))
             {
-                let is_nested = line().skip(1).any(|(pid, _)| supervisors.contains(&pid));
-                groups.insert(process.group, is_nested);
+                let runs = line().skip(1).filter(|(pid, _)| supervisors.contains(pid));
+                groups.insert(process.group, runs.count());
             }
         }
         groups
@@ -137,8 +138,11 @@ pub(super) struct Job {
     reach: Reach,
     /// The groups that are not known to have ended. The id of an ended group may be reused.
     groups: Vec<Members>,
-    /// The subset of `groups` that a nested `lockc run` supervises.
-    nested: Vec<Group>,
+    /// The subset of `groups` that a nested `lockc run` supervises, each with the number of nested
+    /// runs above it.
+    nested: Vec<(Group, usize)>,
+    /// Whether the other groups were looked up at least once.
+    has_searched: bool,
     /// The processes of the command's own group to which `lockc run` has sent SIGTERM.
     asked: HashSet<Pid>,
     /// Whether the job was told that its lock ends.
@@ -152,6 +156,7 @@ impl Job {
             reach: Reach::OwnGroup,
             groups: vec![Members::of(origin.group)],
             nested: Vec::new(),
+            has_searched: false,
             asked: HashSet::new(),
             is_cut: false,
         }
@@ -163,6 +168,12 @@ impl Job {
 
     pub(super) fn has(&self, group: Group) -> bool {
         self.groups.iter().any(|members| members.group() == group)
+    }
+
+    /// The number of nested runs above `group`.
+    fn depth(&self, group: Group) -> usize {
+        let nested = self.nested.iter().find(|(it, _)| *it == group);
+        nested.map_or(0, |(_, depth)| *depth)
     }
 
     /// From now on, the job has at least the groups within `reach`.
@@ -196,7 +207,7 @@ impl Job {
         for group in self.groups.iter().map(Members::group) {
             if group == self.origin.group && !self.asked.is_empty() {
                 group.terminate_except(&self.asked);
-            } else if !self.nested.contains(&group) {
+            } else if self.depth(group) == 0 {
                 group.terminate();
             }
         }
@@ -215,14 +226,27 @@ impl Job {
 
     /// Kills the job's groups, including any that are created meanwhile.
     pub(super) fn kill(&mut self) {
+        // The order needs the nested groups. A job that was asked to end knows them, so the
+        // watchdog's kill waits for no search.
+        if !self.has_searched {
+            self.find_groups();
+        }
         loop {
-            for members in &self.groups {
-                members.group().send(Signal::KILL);
+            for group in self.innermost_first() {
+                group.send(Signal::KILL);
             }
             if !self.find_groups() {
                 return;
             }
         }
+    }
+
+    /// Returns the groups, with each command before the nested `lockc run` that supervises it. If
+    /// that run died first, its watchdog would send the command a second SIGTERM.
+    fn innermost_first(&self) -> Vec<Group> {
+        let mut groups: Vec<_> = self.groups.iter().map(Members::group).collect();
+        groups.sort_by_key(|group| Reverse(self.depth(*group)));
+        groups
     }
 
     /// Whether no process of the job is running any more. Call it only if the job may be killed.
@@ -233,7 +257,7 @@ impl Job {
 
     /// Lists the running processes of the job's `wanted` groups.
     pub(super) fn processes(&self, wanted: impl Fn(Group) -> bool) -> Vec<(Pid, Process)> {
-        let is_listed = |group| self.has(group) && !self.nested.contains(&group) && wanted(group);
+        let is_listed = |group| self.has(group) && self.depth(group) == 0 && wanted(group);
         running_in(is_listed).collect()
     }
 
@@ -251,6 +275,7 @@ impl Job {
         if self.reach == Reach::OwnGroup {
             return false;
         }
+        self.has_searched = true;
         let table: Table = process::list_session().collect();
         let Some(this) = table.get(&getpid()) else {
             return false;
@@ -263,11 +288,16 @@ impl Job {
                 || (needs_variable && process::has_variable(pid, &variable))
         };
         let found = self.origin.groups(&table, this.session, is_known);
+        self.add_groups(found)
+    }
+
+    /// Adds the groups that are not known yet, with their depths. Returns whether there were any.
+    fn add_groups(&mut self, found: impl IntoIterator<Item = (i32, usize)>) -> bool {
         let before = self.groups.len();
-        for (number, is_nested) in found {
+        for (number, depth) in found {
             if let Some(group) = Group::from_raw(number).filter(|group| !self.has(*group)) {
                 self.groups.push(Members::of(group));
-                self.nested.extend(is_nested.then_some(group));
+                self.nested.extend((depth > 0).then_some((group, depth)));
             }
         }
         self.groups.len() > before
@@ -288,7 +318,7 @@ mod tests {
 
     /// Returns the groups of the command 20, which the supervisor 10 started in tick 2. Each row
     /// has an id, a parent, a group, a session and a tick.
-    fn groups(rows: &[[i32; 5]], watchdogs: &[i32], marked: &[i32]) -> Vec<(i32, bool)> {
+    fn groups(rows: &[[i32; 5]], watchdogs: &[i32], marked: &[i32]) -> Vec<(i32, usize)> {
         let process = |&[pid, parent, group, session, tick]: &[i32; 5]| {
             let name = ["sh", WATCHDOG][usize::from(watchdogs.contains(&pid))];
             let process = Process {
@@ -326,8 +356,25 @@ mod tests {
             [31, 30, 31, SESSION, 3], // the watchdog of the nested run
             [32, 30, 32, SESSION, 3], // the command of the nested run
         ];
-        let expected = [(20, false), (21, false), (22, false), (32, true)];
+        let expected = [(20, 0), (21, 0), (22, 0), (32, 1)];
         assert_eq!(groups(&rows, &[27, 31], &[]), expected);
+    }
+
+    #[test]
+    fn the_command_of_a_nested_run_is_killed_before_that_run() {
+        let rows = [
+            [10, 5, 10, SESSION, 1],  // the supervisor
+            [20, 10, 20, SESSION, 2], // the command, which is a nested run
+            [21, 20, 21, SESSION, 3], // the watchdog of that run
+            [22, 20, 22, SESSION, 3], // the command of that run, which is a third run
+            [23, 22, 23, SESSION, 3], // the watchdog of the third run
+            [24, 22, 24, SESSION, 3], // the command of the third run
+        ];
+        let mut job = Job::new(Origin::parse("20 10 2 0 false").expect("an origin"));
+        job.add_groups(groups(&rows, &[21, 23], &[]));
+        let order = job.innermost_first().into_iter();
+        let order: Vec<_> = order.map(|it| it.leader().as_raw_pid()).collect();
+        assert_eq!(order, [24, 22, 20]);
     }
 
     #[test]
@@ -341,6 +388,6 @@ mod tests {
             [25, 26, 25, SESSION, 3], // a cycle of reused ids
             [26, 25, 26, SESSION, 3],
         ];
-        assert_eq!(groups(&rows, &[], &[22, 24]), [(22, false), (23, false)]);
+        assert_eq!(groups(&rows, &[], &[22, 24]), [(22, 0), (23, 0)]);
     }
 }

@@ -20,7 +20,7 @@ use super::{Job, Moment, PROGRAM, Reach, WatchdogCommand};
 use crate::exit::Exit;
 use crate::{options, platform};
 
-/// Reports that the watchdog has blocked its signals.
+/// Reports that the watchdog has blocked its signals, and has set its name.
 pub(super) const READY: u8 = b'r';
 /// Reports that the deadline is near, and the group was asked to end.
 pub(super) const ENDS: u8 = b'e';
@@ -86,9 +86,10 @@ struct WatchdogLoop {
 impl WatchdogLoop {
     fn run(&mut self) -> io::Result<()> {
         SigSet::all().thread_block()?;
-        report(READY)?;
-        // The watchdog changes its process name, so that `killall lockc` does not kill it.
+        // The watchdog changes its process name, so that `killall lockc` does not kill it. An outer
+        // run recognises a nested one by that name, so it is set before the command can start.
         platform::set_process_name(&CString::new(PROGRAM)?);
+        report(READY)?;
         loop {
             let until = match self.act()? {
                 Next::Wait => None,

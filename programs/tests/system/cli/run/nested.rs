@@ -1,9 +1,15 @@
 //! `lockc run` inside another one, and locks that stay held after a run.
 
+use std::fs;
+use std::io::Write as _;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use lockservice::testkit::wait_until;
 use rustix::process::Signal;
+use tokio::process::Command;
 
 use crate::support::fixture::Fixture;
 use crate::support::lockc::LOCKC;
@@ -118,4 +124,23 @@ async fn a_waiter_gets_a_retained_lock_when_its_time_is_over() {
         "{:?}",
         begun.elapsed()
     );
+}
+
+/// The command starts at that report. An outer run that then found no watchdog by its name would
+/// send the command a SIGTERM beside that of the nested run.
+#[tokio::test]
+async fn a_watchdog_has_its_name_before_it_reports_that_it_is_ready() {
+    // The report blocks, because its socket is full.
+    let (mut reports, _unread) = UnixStream::pair().expect("sockets");
+    reports.set_nonblocking(true).expect("it is a socket");
+    while reports.write(&[0]).is_ok() {}
+    reports.set_nonblocking(false).expect("it is a socket");
+
+    let mut command = Command::new(LOCKC);
+    command.arg0("lock-watchdog").arg("1s").kill_on_drop(true);
+    command.stdin(Stdio::null()).stdout(OwnedFd::from(reports));
+    let watchdog = command.spawn().expect("it starts");
+    let name = format!("/proc/{}/comm", watchdog.id().expect("it runs"));
+    let is_named = async || fs::read(&name).is_ok_and(|it| it == b"lock-watchdog\n");
+    wait_until("the watchdog has its name", TIMEOUT, is_named).await;
 }
