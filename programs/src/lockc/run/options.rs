@@ -102,7 +102,7 @@ pub(in crate::lockc) struct RunOptions {
     ///
     /// Whole seconds, from a second or one period to 3660d. The default for --once-per is two
     /// periods, and at least a period and a minute; for a duration of up to a day, at most a day.
-    /// `lockc ls NAME/.once` lists the records of successes, and `lockc break --record` removes one.
+    /// `lockc ls NAME/.once` lists the records of successes; `lockc break --record` removes one.
     #[arg(
         long,
         value_name = "DURATION|forever",

@@ -46,13 +46,17 @@ async fn json_of(group: &Group, script: &str) -> Value {
 async fn a_row_has_the_last_success_of_a_job_and_who_runs_and_waits() {
     on_both_engines(async |group| {
         let done = "export LOCK_SESSION_NAME=ann
-            lockc run -q --once v9 --remember 1d db/a -- true; lockc run -q --once v10 --remember 1d db/a -- true
-            lockc run -q --once v11 --remember 1d db/a -- false; lockc run --at-least 1h db/no-job -- true
+            lockc run -q --once v9 --remember 1d db/a -- true
+            lockc run -q --once v10 --remember 1d db/a -- true
+            lockc run -q --once v11 --remember 1d db/a -- false
+            lockc run --at-least 1h db/no-job -- true
             lockc run -q --once-per 1h --at @7200 db/b -- true
-            lockc run --at-least 1h db/b -- true; lockc run -q --once k --remember 1d other -- true";
+            lockc run --at-least 1h db/b -- true
+            lockc run -q --once k --remember 1d other -- true";
         output(&group, done).await;
         let start = |who| {
-            let run = format!("exec lockc run -q --session-name {who} --once v11 --remember 1d db/a");
+            let job = "--once v11 --remember 1d db/a";
+            let run = format!("exec lockc run -q --session-name {who} {job}");
             group.start_script(&format!("{run} -- sh -c 'echo {who}; cat'"))
         };
         let mut running = start("bob");
@@ -165,8 +169,8 @@ async fn the_monitor_of_a_schedule_passes_after_the_due_run_and_not_after_a_back
 #[tokio::test]
 async fn the_list_warns_of_a_job_with_records_of_a_schedule_and_a_duration() {
     on_both_engines(async |group| {
-        let apart =
-            "lockc run -q --once-per 1h a -- true; lockc run -q --once v1 --remember 1d a -- true
+        let apart = "lockc run -q --once-per 1h a -- true
+            lockc run -q --once v1 --remember 1d a -- true
             lockc run -q --once-per @hourly b -- true; lockc jobs";
         output(&group, apart).await;
         let mixed = group.script("lockc run -q --once-per @hourly a -- true; lockc jobs");
