@@ -192,13 +192,8 @@ async fn a_job_that_waits_for_a_server_gives_up_after_a_suspension_as_long_as_it
     for (suspension, runs) in [(TIMEOUT, true), (Duration::from_hours(24), false)] {
         let mut pair = Pair::down();
         let clerk = pair.builder().connect_lazily().expect("described well");
-        let begun = tokio::spawn(
-            clerk
-                .once("job", "key")
-                .remember_forever()
-                .timeout(10 * TIMEOUT)
-                .begin(),
-        );
+        let job = clerk.once("job", "key").remember(Duration::from_hours(24));
+        let begun = tokio::spawn(job.timeout(10 * TIMEOUT).begin());
         sleep(TIMEOUT + TIMEOUT / 4).await;
         suspend(suspension);
         pair.start(ServerId::A).await;
