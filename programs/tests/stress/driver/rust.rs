@@ -93,12 +93,8 @@ impl Program {
                 .with_guard(work)
                 .await?),
             Way::Once => {
-                let job = limited!(
-                    self.clerk
-                        .once(it.names[0].as_str(), &it.key)
-                        .remember(REMEMBER),
-                    it
-                );
+                let job = self.clerk.once(it.names[0].as_str(), &it.key);
+                let job = limited!(job.remember(REMEMBER), it);
                 let ran = job.with_guard(async |job| -> Attempted {
                     work(job).await;
                     Ok(())
@@ -119,12 +115,8 @@ impl Program {
                     .await?)
             }
             Way::OnceOnThread => {
-                let job = limited!(
-                    self.clerk
-                        .once(it.names[0].as_str(), &it.key)
-                        .remember(REMEMBER),
-                    it
-                );
+                let job = self.clerk.once(it.names[0].as_str(), &it.key);
+                let job = limited!(job.remember(REMEMBER), it);
                 let it = it.clone();
                 let ran = job.with_guard_blocking(move |job| -> Attempted {
                     begin(&it, job).run_on_thread();
@@ -209,12 +201,11 @@ fn hold_blocking(it: &Request) -> Attempted {
     };
     let name = it.names[0].as_str();
     if it.way.is_job() {
-        let ran = limited!(clerk.once(name, &it.key).remember(REMEMBER), it).with_lock(
-            |job| -> Attempted {
-                begin_with(it, job.token(), || job.state()).run_on_thread();
-                Ok(())
-            },
-        );
+        let job = clerk.once(name, &it.key).remember(REMEMBER);
+        let ran = limited!(job, it).with_lock(|job| -> Attempted {
+            begin_with(it, job.token(), || job.state()).run_on_thread();
+            Ok(())
+        });
         return ran??.ok_or(Outcome::Skipped);
     }
     let request = limited!(clerk.request(name), it);
