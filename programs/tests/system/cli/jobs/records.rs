@@ -46,13 +46,17 @@ async fn json_of(group: &Group, script: &str) -> Value {
 async fn a_row_has_the_last_success_of_a_job_and_who_runs_and_waits() {
     on_both_engines(async |group| {
         let done = "export LOCK_SESSION_NAME=ann
-            lockc run -q --once v9 db/a -- true; lockc run -q --once v10 db/a -- true
-            lockc run -q --once v11 db/a -- false; lockc run --at-least 1h db/no-job -- true
+            lockc run -q --once v9 --remember 1d db/a -- true
+            lockc run -q --once v10 --remember 1d db/a -- true
+            lockc run -q --once v11 --remember 1d db/a -- false
+            lockc run --at-least 1h db/no-job -- true
             lockc run -q --once-per 1h --at @7200 db/b -- true
-            lockc run --at-least 1h db/b -- true; lockc run -q --once k other -- true";
+            lockc run --at-least 1h db/b -- true
+            lockc run -q --once k --remember 1d other -- true";
         output(&group, done).await;
         let start = |who| {
-            let run = format!("exec lockc run -q --session-name {who} --once v11 db/a");
+            let job = "--once v11 --remember 1d db/a";
+            let run = format!("exec lockc run -q --session-name {who} {job}");
             group.start_script(&format!("{run} -- sh -c 'echo {who}; cat'"))
         };
         let mut running = start("bob");
@@ -165,7 +169,8 @@ async fn the_monitor_of_a_schedule_passes_after_the_due_run_and_not_after_a_back
 #[tokio::test]
 async fn the_list_warns_of_a_job_with_records_of_a_schedule_and_a_duration() {
     on_both_engines(async |group| {
-        let apart = "lockc run -q --once-per 1h a -- true; lockc run -q --once v1 a -- true
+        let apart = "lockc run -q --once-per 1h a -- true
+            lockc run -q --once v1 --remember 1d a -- true
             lockc run -q --once-per @hourly b -- true; lockc jobs";
         output(&group, apart).await;
         let mixed = group.script("lockc run -q --once-per @hourly a -- true; lockc jobs");
@@ -225,7 +230,8 @@ async fn an_import_keeps_times_and_lifetimes_and_completes_one_that_was_killed()
         }
         let why = json_of(&group, "lockc why --json c").await;
         assert_eq!(why["last_success"], record("c/.once/k", 5, FOREVER));
-        let run = "for job in a b c d; do lockc run -q --once k $job -- echo $job; done";
+        let run =
+            "for job in a b c d; do lockc run -q --once k --remember 1d $job -- echo $job; done";
         assert_eq!(output(&group, run).await, "d\n");
 
         save(&group, now(), [record("a/.once/k", 6, HOUR)]);
@@ -260,7 +266,7 @@ async fn a_bad_file_changes_nothing_and_one_from_windows_is_read() {
     let utf16: Vec<_> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
     fs::write(&path, utf16).expect("a file");
     output(&group, IMPORT).await;
-    output(&group, "lockc run -q --once k ü -- false").await;
+    output(&group, "lockc run -q --once k --remember 1d ü -- false").await;
 }
 
 #[tokio::test]
@@ -311,4 +317,28 @@ fn an_import_reads_from_a_socket() {
     let output = lockc.stdin(OwnedFd::from(closed)).output();
     let said = String::from_utf8(output.expect("it runs").stderr).expect("text");
     assert!(said.contains("empty"), "{said}");
+}
+
+#[tokio::test]
+async fn a_break_removes_a_record_only_with_the_option_that_its_refusal_names() {
+    let mut group = Group::pair();
+    group.start_all().await;
+    let command = "lockc break NAME OPTION --token TOKEN --reason old 2>&1";
+    let shell = "echo break NAME OPTION TOKEN old | lockc shell";
+    for job in ["--once v1 --remember forever", "--once-per 1h --at @7200"] {
+        let run = format!("lockc run -q {job} job -- echo runs");
+        for (script, code) in [(command, 2), (shell, 0)] {
+            assert_eq!(output(&group, &run).await, "runs\n");
+            let record = &group.lockc_json(&["ls", "--json", "job/"])["locks"][0];
+            let script = script
+                .replace("NAME", &record["name"].to_string())
+                .replace("TOKEN", &record["holders"][0]["token"].to_string());
+            let refused = group.script(&script.replace("OPTION", "")).await;
+            assert!(refused.out.contains("--record"), "{refused:?}");
+            refused.expect(code, "");
+            assert_eq!(output(&group, &run).await, "");
+            let advised = script.replace("OPTION", "--record");
+            assert_eq!(output(&group, &advised).await, "true\n");
+        }
+    }
 }
