@@ -84,8 +84,8 @@ export class Thread {
   #batch: Iterable<[number, Report]> = [];
   #lastTask = 0;
   #idleTimer: NodeJS.Timeout | undefined;
-  /** Stays set, as a handler of the error may write its logs before it exits. */
-  #hasCrashed = false;
+  /** The tasks that an uncaught error has interrupted. Its handler may exit much later. */
+  readonly #crashed = new WeakSet<object>();
   #isDrained = false;
 
   static get(): Thread {
@@ -199,7 +199,7 @@ export class Thread {
   }
 
   readonly #onCrash = (): void => {
-    this.#hasCrashed = true;
+    for (const task of this.#tasks.values()) this.#crashed.add(task);
     this.#isDrained = false;
   };
 
@@ -212,7 +212,7 @@ export class Thread {
   /** Blocks, as the event loop runs no more. */
   readonly #onExit = (): void => {
     for (const [number, task] of this.#tasks) {
-      const mayWork = task.use === "callback" || (task.use === "bare" && this.#hasCrashed);
+      const mayWork = task.use === "callback" || (task.use === "bare" && this.#crashed.has(task));
       if (mayWork && !this.#isDrained) this.post([number, "abandon"]);
       task.receive({ type: "lost", message: "the process is exiting" });
     }

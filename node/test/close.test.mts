@@ -86,17 +86,15 @@ test("closing a client", { ...PATIENCE, concurrency: true }, async (t) => {
       assert.ok(performance.now() - start > 2000, "`close` has freed the lock");
     },
 
-    async "records a job that has succeeded in the same turn"(locks, name) {
+    async "does not record a job that the shutdown cuts short"(locks, name) {
       const { begun, finish, run } = work();
       const outcome = locks.once(name, "key", FOREVER, run);
       await begun;
-      // Unlike a promise's continuation, an event handler is followed by ticks before microtasks.
-      setImmediate(() => {
-        finish("ran");
-        void locks.close();
-      });
-      assert.deepEqual(await outcome, RAN);
-      assert.deepEqual(await servers.client().once(name, "key", FOREVER, run), { ran: false });
+      finish("cut short");
+      const closed = locks.close();
+      await assert.rejects(outcome, CLOSED);
+      await closed;
+      assert.deepEqual(await servers.client().once(name, "key", FOREVER, () => "ran"), RAN);
     },
   };
   await Promise.all(

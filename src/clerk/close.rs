@@ -20,10 +20,10 @@ impl Clerk {
     /// - The lock of a guard that the program holds is free when this returns, or as soon as a
     ///   server can be reached, unless it is [retained](super::LockGuard::retain).
     /// - Work that the library runs keeps its lock until it ends. The work of
-    ///   [`with_guard`](Self::with_guard) is cancelled, and that of
+    ///   [`with_guard`](Self::with_guard) is cancelled at its next poll, and that of
     ///   [`with_guard_blocking`](Self::with_guard_blocking) goes on. This waits a second for it,
     ///   and then logs each lock that stays held. So the work may call this itself.
-    /// - A job that has succeeded is recorded. This waits for that up to the clerk's
+    /// - A job that has succeeded before is recorded. This waits for that up to the clerk's
     ///   [`timeout`](super::ClerkBuilder::timeout).
     ///
     /// Dropping a clerk does not affect its guards.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use tokio::time::{Instant, timeout_at};
 
-use super::{LeasedSession, Usage};
+use super::{Kind, LeasedSession, Usage};
 use crate::clerk::error::{AttemptError, LossReason};
 use crate::config::CALL_TIMEOUT;
 use crate::service::{Refusal, Request};
@@ -42,7 +42,7 @@ impl ClosingSessions {
     pub(in crate::clerk) fn report_held(&self) {
         let alive = self.0.iter().filter(|it| it.lease.loss().is_none());
         for acquisition in alive.flat_map(|it| it.acquisitions.all()) {
-            if acquisition.has_work() {
+            if acquisition.has_work() && !acquisition.is_forfeited() {
                 let name = &acquisition.name;
                 tracing::warn!(
                     ?name,
@@ -60,7 +60,7 @@ impl LeasedSession {
         }
         let all = self.acquisitions.all().into_iter();
         let (bare, in_use): (Vec<_>, Vec<_>) = all.partition(|it| it.close() == Usage::Bare);
-        if in_use.is_empty() && self.shared.recordings.is_closed() {
+        if in_use.is_empty() && (!self.serves_recordings() || self.shared.recordings.is_closed()) {
             self.lease.end(LossReason::Closed);
         } else {
             for acquisition in bare {
@@ -77,7 +77,14 @@ impl LeasedSession {
             acquisition.close();
             acquisition.work_ended().await;
         }
-        self.shared.recordings.closed().await;
+        if self.serves_recordings() {
+            self.shared.recordings.closed().await;
+        }
+    }
+
+    /// Whether any of the clerk's jobs may take its record in this session.
+    fn serves_recordings(&self) -> bool {
+        self.kind == Kind::Guards
     }
 
     pub(super) fn has_work(&self) -> bool {

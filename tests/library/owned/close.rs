@@ -13,6 +13,7 @@ use lockservice::{
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep};
+use tokio_util::task::TaskTracker;
 
 use super::fixture::{CALLS, Engine, LONG, Replicas, assert_took, has_waiters};
 
@@ -63,9 +64,9 @@ async fn start(replicas: &Replicas, way: &'static str, work: Work) -> (Clerk, Jo
             "blocking all" => clerk.with_locks([way], |_| work.run()) == Err(CLOSED),
             _ => {
                 let job = clerk.once(way, "key").remember_forever();
-                let ran = job.with_lock(|guard| {
+                let ran = job.with_lock(|_| {
                     work.run();
-                    Ok::<_, ()>(guard.state())
+                    Ok::<_, ()>(())
                 });
                 ran == Err(OnceError::Lost(LossReason::Closed))
             }
@@ -91,9 +92,9 @@ async fn start(replicas: &Replicas, way: &'static str, work: Work) -> (Clerk, Jo
             }
             _ => {
                 let job = job(&clerk, way);
-                let ran = job.with_guard_blocking(|it| {
+                let ran = job.with_guard_blocking(|_| {
                     work.run();
-                    Ok::<_, ()>(it.state())
+                    Ok::<_, ()>(())
                 });
                 return ran.await == Err(OnceError::Lost(LossReason::Closed));
             }
@@ -127,7 +128,7 @@ async fn a_thread_keeps_its_lock_after_close_and_its_end_waits_for_the_release()
             drop(stop);
             assert!(ended.await.expect("no panic"), "{way}");
             assert!(!is_held(rival, way).await, "{way}");
-            assert!(!is_done(rival, way).await, "{way} has seen the loss");
+            assert!(!is_done(rival, way).await, "{way}");
         });
         futures::future::join_all(each).await;
     }
@@ -256,31 +257,40 @@ async fn close_waits_for_a_recording_up_to_the_timeout() {
     }
 }
 
-/// In the manual's recipe, the job itself lets `close` begin, a moment before it returns.
+/// A job that ends after `close` may have been cut short by the shutdown, even if it has not asked
+/// its guard. The manual's recipe returns the tracker's token, so that `close` follows the success.
 #[tokio::test]
-async fn a_job_that_succeeds_without_seeing_the_close_is_recorded() {
+async fn a_job_on_a_thread_is_recorded_only_if_it_ends_before_close() {
     for engine in Engine::BOTH {
         let replicas = engine.start().await;
-        let clerk = replicas.clerk(LONG).await;
-        let (work, has_begun, stop) = Work::new();
-        let running = job(&clerk, "job").with_guard_blocking(|_| {
-            work.run();
-            Ok::<_, ()>(())
-        });
-        tokio::select! {
-            result = running => panic!("it has not been stopped: {result:?}"),
-            _ = has_begun => {}
-        }
-        let mut closing = pin!(clerk.close());
-        assert!(poll!(&mut closing).is_pending());
-        drop(stop);
-        closing.await;
         let rival = replicas.clerk(LONG).await;
-        wait_within("its lock is free", LONG, async || {
-            !is_held(&rival, "job").await
-        })
-        .await;
-        assert!(is_done(&rival, "job").await);
+        for (name, waits) in [("early", true), ("late", false)] {
+            let clerk = replicas.clerk(LONG).await;
+            let (work, has_begun, stop) = Work::new();
+            let tasks = TaskTracker::new();
+            let token = tasks.token();
+            let running = job(&clerk, name).with_guard_blocking(|_| {
+                work.run();
+                Ok::<_, ()>(token)
+            });
+            tokio::select! {
+                result = running => panic!("it has not been stopped: {result:?}"),
+                _ = has_begun => {}
+            }
+            let mut closing = pin!(clerk.close());
+            if !waits {
+                assert!(poll!(&mut closing).is_pending());
+            }
+            drop(stop);
+            tasks.close();
+            tasks.wait().await;
+            closing.await;
+            wait_within("its lock is free", LONG, async || {
+                !is_held(&rival, name).await
+            })
+            .await;
+            assert_eq!(is_done(&rival, name).await, waits);
+        }
     }
 }
 
