@@ -82,10 +82,12 @@ impl Call {
         }
     }
 
-    /// Starts `work` at once. The call and its cleanup only wait for `work`, and never cancel it.
+    /// Starts `work` at once, and never cancels it. A cancelled call waits for `work`, and then
+    /// runs `cleanup`.
     pub(crate) fn detached(
         py: Python<'_>,
         work: impl Future<Output = Result<(), Failure>> + Send + 'static,
+        cleanup: impl Future<Output = ()> + Send + 'static,
     ) -> PyResult<Self> {
         let (reply, result) = oneshot::channel();
         let task = Process::current(py)?.runtime.spawn(async {
@@ -94,6 +96,7 @@ impl Call {
         let call = Self::new(async { result.await.map_err(|_| no_result())? });
         Ok(call.on_cancel(async {
             let _ = task.await;
+            cleanup.await;
         }))
     }
 

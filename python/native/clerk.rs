@@ -219,14 +219,14 @@ impl Clerk {
         }
     }
 
-    fn close(&self) -> PyResult<Call> {
+    /// Closing goes on if the call is cancelled, as it is inside an `async with` block of a lock.
+    fn close(&self, py: Python<'_>) -> PyResult<Call> {
         let clerk = self.clerk.get()?.clone();
-        let cleanup = clerk.clone().close();
-        let call = Call::new(async move {
+        let close = async move {
             clerk.close().await;
             Ok(())
-        });
-        Ok(call.on_cancel(cleanup))
+        };
+        Call::detached(py, close, async {})
     }
 }
 

@@ -54,7 +54,9 @@ pub(crate) fn reworded(message: &str) -> String {
 
 fn class_of(error: &Error) -> &'static str {
     use AcquireError::{InvalidLease, InvalidName, InvalidValue, InvalidWeight, NoNames};
-    use OnceError::{EmptyKey, InvalidPeriod, InvalidRemember, NotRecorded, RecordHeld, TooLong};
+    use OnceError::{
+        EmptyKey, InvalidPeriod, InvalidRemember, NoRemember, NotRecorded, RecordHeld, TooLong,
+    };
     match error {
         Error::Once(OnceError::Acquire(error)) => class_of(&error.clone().into()),
         Error::Once(NotRecorded(_) | RecordHeld(_)) => "NotRecorded",
@@ -81,7 +83,9 @@ fn class_of(error: &Error) -> &'static str {
         | Error::Connect(ConnectError::InvalidLease(_) | ConnectError::InvalidName(_))
         | Error::Env(_)
         | Error::Inspect(InspectError::InvalidName(_))
-        | Error::Once(EmptyKey | InvalidPeriod(_) | InvalidRemember(_) | TooLong { .. })
+        | Error::Once(
+            EmptyKey | InvalidPeriod(_) | InvalidRemember(_) | NoRemember | TooLong { .. },
+        )
         | Error::Release(ReleaseError::InvalidValue(_))
         | Error::Ticket(TicketError::SeveralLocks) => "InvalidArgument",
         _ => "LockError",

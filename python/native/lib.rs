@@ -18,7 +18,8 @@ mod request;
 mod stop;
 mod wait;
 
-#[pyo3::pymodule]
+// `process.rs` relies on the GIL, so a free-threaded interpreter must enable it for this module.
+#[pyo3::pymodule(gil_used = true)]
 mod _native {
     use pyo3::prelude::*;
 

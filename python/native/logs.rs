@@ -25,7 +25,7 @@ impl Subscriber for Forward {
         let mut fields = String::new();
         event.record(&mut |field: &Field, value: &dyn Debug| {
             let _ = match field.name() {
-                "message" => write!(message, "{value:?}"),
+                "message" => write!(message, "{}", reworded(&format!("{value:?}"))),
                 name @ ("reason" | "error") => {
                     write!(fields, " {name}={}", reworded(&format!("{value:?}")))
                 }

@@ -27,6 +27,9 @@ SHORT_LEASE = 2
 # Longer than `PATIENCE`, so that a test fails if only the end of the lease frees a lock.
 LONG_LEASE = 600
 
+# How long the success of a job with a key is remembered: longer than any test.
+DAY = 86_400
+
 # How long an interrupted call waits for its cleanup: `CLEANUP_TIMEOUT` of the native half.
 CLEANUP_SECONDS = 1
 

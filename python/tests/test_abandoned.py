@@ -11,7 +11,7 @@ from contextvars import ContextVar
 from typing import Any
 
 import pytest
-from support import LONG_LEASE, PATIENCE, Servers, wait_until
+from support import DAY, LONG_LEASE, PATIENCE, Servers, wait_until
 
 import lockservice
 from lockservice import Client, LockLost
@@ -79,7 +79,7 @@ def test_the_end_of_the_consumer_frees_the_lock(
         if way == "ticket":
             return aclient.resume_ticket(await aclient.acquire_ticket(name, lease=LONG_LEASE))
         if way == "once":
-            return aclient.once(name, "a")
+            return aclient.once(name, "a", remember=DAY)
         return Acquiring(aclient.lock(name)) if way == "acquire" else getattr(aclient, way)(name)
 
     async def main() -> None:
@@ -123,7 +123,7 @@ def test_a_job_that_fails_frees_the_lock_of_its_generator(client: Client, name: 
         with client.lock(name):
             yield
 
-    @client.once(f"{name}/job", "a")
+    @client.once(f"{name}/job", "a", remember=DAY)
     def job() -> None:
         generator = blocking_rows()
         next(generator)
@@ -188,5 +188,5 @@ def test_the_collector_frees_the_lock_of_a_generator_in_a_cycle(
         gc.collect()
         assert await aclient.lock(name).acquire(timeout=PATIENCE)
 
-    lock = aclient.once(name, "a") if way == "once" else aclient.lock(name)
+    lock = aclient.once(name, "a", remember=DAY) if way == "once" else aclient.lock(name)
     asyncio.run(main())

@@ -9,7 +9,7 @@ from datetime import datetime, timedelta, timezone
 from typing import Any
 
 import pytest
-from support import LONG_LEASE, PATIENCE, Start, wait_until
+from support import DAY, LONG_LEASE, PATIENCE, Start, wait_until
 
 import lockservice
 from lockservice import Client, InvalidArgument, LockLost
@@ -23,7 +23,7 @@ WAYS = {
     "campaign": lambda client, name, limit: client.campaign(name, at_most=limit),
     "any": lambda client, name, limit: client.lock_any([name], at_most=limit),
     "all": lambda client, name, limit: client.lock_all([name, f"{name}/b"], at_most=limit),
-    "once": lambda client, name, limit: client.once(name, "a", at_most=limit),
+    "once": lambda client, name, limit: client.once(name, "a", at_most=limit, remember=DAY),
     "once_per": lambda client, name, limit: client.once_per(name, 3600, at=NOON, at_most=limit),
 }
 
@@ -48,9 +48,27 @@ def test_the_limit_is_a_loss_of_that_lock_alone(
 
 
 def test_a_job_that_ends_late_is_not_recorded(client: Client, name: str) -> None:
-    with pytest.raises(LockLost, match="at_most"), client.once(name, "a", at_most=0.2) as due:
+    with (
+        pytest.raises(LockLost, match="at_most"),
+        client.once(name, "a", at_most=0.2, remember=DAY) as due,
+    ):
         assert due.wait_lost(PATIENCE)
-    assert [client.once(name, "a", at_most=PATIENCE)(lambda: 1)() for _ in range(2)] == [1, None]
+    for is_due in True, False:
+        with client.once(name, "a", at_most=PATIENCE, remember=DAY) as due:
+            assert bool(due) == is_due
+
+
+def test_a_job_with_a_limit_decorates_only_a_function_that_can_be_cancelled(
+    client: Client, aclient: lockservice.asyncio.Client, name: str
+) -> None:
+    async def job() -> str:
+        return "ran"
+
+    for way in "once", "once_per":
+        with pytest.raises(lockservice.InvalidArgument, match=r"`at_most`.*`due.check\(\)`"):
+            WAYS[way](client, name, PATIENCE)(lambda: None)
+        assert asyncio.run(WAYS[way](aclient, name, PATIENCE)(job)()) == "ran"
+    assert client.lock(name, at_most=PATIENCE)(lambda: "ran")() == "ran"
 
 
 def test_a_rival_gets_the_lock_from_a_call_that_keeps_the_gil(

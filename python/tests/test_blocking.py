@@ -14,7 +14,7 @@ from datetime import date, datetime, timedelta, timezone
 from typing import Any
 
 import pytest
-from support import CLEANUP_SECONDS, PATIENCE, SHORT_LEASE, Servers, wait_until
+from support import CLEANUP_SECONDS, DAY, PATIENCE, SHORT_LEASE, Servers, wait_until
 
 import lockservice
 from lockservice import Client, InvalidArgument, LockLost, LockTimeout, NotHeld
@@ -306,7 +306,7 @@ def test_an_invalid_request_is_named(arguments: dict[str, Any], cause: str) -> N
         (lambda: Client().lock("a", permits=2.5), "permits"),
         (lambda: Client().lock("a", weight=None), "weight"),
         (lambda: Client().lock("a", shared="yes"), "shared"),
-        (lambda: Client().once(123, "a"), "name"),
+        (lambda: Client().once(123, "a", remember=DAY), "name"),
         (lambda: Client().once_per("a", 1, at=date.today()), "at"),
     ],
 )

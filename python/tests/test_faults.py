@@ -13,7 +13,16 @@ from typing import Any
 from unittest.mock import AsyncMock, Mock
 
 import pytest
-from support import LONG_LEASE, PATIENCE, SHORT_LEASE, Servers, running, wait_until
+from support import (
+    CLEANUP_SECONDS,
+    DAY,
+    LONG_LEASE,
+    PATIENCE,
+    SHORT_LEASE,
+    Servers,
+    running,
+    wait_until,
+)
 
 import lockservice
 from lockservice import Client, LockLost, Unavailable
@@ -98,11 +107,11 @@ def test_a_success_is_recorded_after_an_interrupt_during_an_outage(
             raise KeyboardInterrupt
 
     client = Client(lease=LONG_LEASE, timeout=PATIENCE)
-    with pytest.raises(KeyboardInterrupt), client.once(name, "a"):
+    with pytest.raises(KeyboardInterrupt), client.once(name, "a", remember=DAY):
         own_servers.send(signal.SIGSTOP)
         sys.setprofile(interrupt)  # its exception removes it
     own_servers.send(signal.SIGCONT)
-    with client.once(name, "a") as due:
+    with client.once(name, "a", remember=DAY) as due:
         assert due is None
 
 
@@ -110,7 +119,7 @@ def test_a_cancelled_task_leaves_its_record_to_the_background_after_a_lease(
     own_servers: Servers, name: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def job() -> None:
-        async with client.once(name, "a"):
+        async with client.once(name, "a", remember=DAY):
             own_servers.send(signal.SIGSTOP)
             asyncio.current_task().cancel()
 
@@ -119,18 +128,44 @@ def test_a_cancelled_task_leaves_its_record_to_the_background_after_a_lease(
         asyncio.run(job())
     assert "not confirmed yet" in caplog.text
     own_servers.send(signal.SIGCONT)
-    with Client(timeout=PATIENCE).once(name, "a") as due:
+    with Client(timeout=PATIENCE).once(name, "a", remember=DAY) as due:
         assert due is None
+
+
+def test_the_locks_of_ended_blocks_cost_no_second_lease_after_an_outage(
+    own_servers: Servers, name: str
+) -> None:
+    async def lead() -> lockservice.asyncio.Held:
+        with pytest.raises(LockLost):
+            async with client.campaign(f"{name}/task") as held:
+                with pytest.raises(LockLost), blocking.campaign(f"{name}/thread") as inner:
+                    own_servers.send(signal.SIGSTOP)
+                    assert inner.wait_lost(PATIENCE)
+                kept.append(inner)
+                await asyncio.Event().wait()
+        return held
+
+    client = lockservice.asyncio.Client(lease=4 * SHORT_LEASE, timeout=PATIENCE)
+    blocking = Client(lease=4 * SHORT_LEASE, timeout=PATIENCE)
+    # The program keeps its grants, so the collector cannot be what lets go of them.
+    kept: list[object] = []
+    kept.append(asyncio.run(lead()))
+    time.sleep(2 * CLEANUP_SECONDS)  # the outage outlasts the first attempt to close the sessions
+    own_servers.send(signal.SIGCONT)
+    assert asyncio.run(client.campaign(f"{name}/task").acquire(timeout=PATIENCE))
+    assert blocking.campaign(f"{name}/thread").acquire(timeout=PATIENCE)
+    ends = [it.end for it in blocking.history(name).grants]
+    assert len(ends) == 2 and "expired" not in ends
 
 
 def test_a_timeout_that_was_set_ends_the_wait_for_a_record(own_servers: Servers, name: str) -> None:
     client = Client(lease=3 * SHORT_LEASE, timeout=3 * SHORT_LEASE)
-    with pytest.raises(LockLost, match="before the success"), client.once(name, "a"):
+    with pytest.raises(LockLost, match="before the success"), client.once(name, "a", remember=DAY):
         own_servers.send(signal.SIGSTOP)
 
 
 def test_a_success_without_a_record_is_an_error(client: Client, rival: Client, name: str) -> None:
-    with pytest.raises(lockservice.NotRecorded) as raised, client.once(name, "a"):
+    with pytest.raises(lockservice.NotRecorded) as raised, client.once(name, "a", remember=DAY):
         rival.lock(f"{name}/.once/a").acquire()
     assert raised.value.may_have_happened
 
@@ -141,9 +176,9 @@ def test_a_job_without_room_for_its_record_does_not_begin(engine: str) -> None:
     job = Mock()
     with running(engine, "--max-locks=8") as servers, Client(servers.addresses) as client:
         for key in "abc":
-            client.once("job", key)(job)()
+            client.once("job", key, remember=DAY)(job)()
         with pytest.raises(Unavailable):
-            client.once("job", "d", timeout=0.1)(job)()
+            client.once("job", "d", timeout=0.1, remember=DAY)(job)()
     assert job.call_count == 3
 
 
@@ -180,7 +215,9 @@ def test_a_try_at_silent_servers_has_a_short_limit_and_waits_for_no_cleanup(
         lambda: client.lock(name).acquire(timeout=0),
         client.lock_any([name], timeout=0).acquire,
         client.lock_all([name], timeout=0).acquire,
-        client.once(name, "a", timeout=0)(Mock() if interface is lockservice else AsyncMock()),
+        client.once(name, "a", timeout=0, remember=DAY)(
+            Mock() if interface is lockservice else AsyncMock()
+        ),
         lambda: client.acquire_ticket(name, lease=SHORT_LEASE, timeout=0),
     ]
     assert run(client.lock(f"{name}/opens-the-session").acquire)

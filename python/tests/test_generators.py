@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any
 
 import pytest
-from support import PATIENCE, Servers
+from support import DAY, PATIENCE, Servers
 
 import lockservice
 from lockservice import LockLost
@@ -57,7 +57,9 @@ def test_the_consumer_gets_the_loss_at_its_await(
     aclient: AsyncClient, servers: Servers, name: str, way: str, wait: str
 ) -> None:
     async def consume() -> None:
-        async for held in rows(aclient.lock(name) if way == "lock" else aclient.once(name, "a")):
+        async for held in rows(
+            aclient.lock(name) if way == "lock" else aclient.once(name, "a", remember=DAY)
+        ):
             servers.break_lock(name, held.token)
             await WAITS[wait]()
 

@@ -9,7 +9,7 @@ from datetime import datetime, timedelta, timezone
 from unittest.mock import AsyncMock, Mock
 
 import pytest
-from support import LONG_LEASE, PATIENCE, SHORT_LEASE, Servers, Start, wait_until
+from support import DAY, LONG_LEASE, PATIENCE, SHORT_LEASE, Servers, Start, wait_until
 
 import lockservice
 from lockservice import Client, InvalidArgument, LockLost, LockTimeout
@@ -22,7 +22,7 @@ NOON = datetime(2031, 4, 5, 12, tzinfo=timezone.utc)
 def test_a_job_runs_until_it_has_succeeded_for_its_key(client: Client, name: str) -> None:
     keys = iter("aaab")
 
-    @client.once(name, lambda: next(keys))
+    @client.once(name, lambda: next(keys), remember=DAY)
     def divide(by: int) -> float:
         assert client.lock(name).locked()
         return 1 / by
@@ -76,11 +76,11 @@ def test_a_job_with_a_timeout_waits_through_an_outage_unless_it_is_stopped(
     own_servers: Servers, caplog: pytest.LogCaptureFixture
 ) -> None:
     def in_thread(client: Client, name: str, timeout: float | None) -> asyncio.Task[str | None]:
-        job = client.once(name, "a", timeout=timeout)(lambda: "ran")
+        job = client.once(name, "a", timeout=timeout, remember=DAY)(lambda: "ran")
         return asyncio.create_task(asyncio.to_thread(job))
 
     def in_task(name: str) -> asyncio.Task[str | None]:
-        job = aclient.once(name, "a", timeout=PATIENCE)(AsyncMock(return_value="ran"))
+        job = aclient.once(name, "a", timeout=PATIENCE, remember=DAY)(AsyncMock(return_value="ran"))
         return asyncio.create_task(job())
 
     async def main() -> None:
@@ -124,21 +124,54 @@ def test_a_success_is_remembered_for_as_long_as_the_job_says(client: Client, nam
             client.once_per(name, HOUR, remember=remember)(lambda: None)()
 
 
+def test_a_key_requires_remember() -> None:
+    for client in Client(), AsyncClient():
+        with pytest.raises(InvalidArgument, match=r'remember="forever".*timedelta\(days=1\)'):
+            client.once("a", "v42")
+
+
+@pytest.mark.parametrize("status", [0, None, 3])
+def test_an_exit_is_a_failure_which_is_logged_if_its_status_hides_that(
+    client: Client,
+    aclient: AsyncClient,
+    name: str,
+    status: int | None,
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    @client.once(name, "a", remember=DAY)
+    def blocking() -> None:
+        raise SystemExit(status)
+
+    @aclient.once(name, "a", remember=DAY)
+    async def awaited() -> None:
+        raise SystemExit(status)
+
+    for job in blocking, lambda: asyncio.run(awaited()):
+        with pytest.raises(SystemExit):
+            job()
+    with client.once(name, "a", remember=DAY) as due:
+        assert due
+    with pytest.raises(SystemExit), client.once(name, "a", remember=DAY) as due:
+        assert due is None
+        raise SystemExit(status)
+    assert caplog.text.count(f"the job {name!r} ended by `sys.exit`") == (0 if status else 2)
+
+
 def test_a_job_that_runs_elsewhere_is_a_timeout(client: Client, name: str) -> None:
-    with client.once(name, "a"):
+    with client.once(name, "a", remember=DAY):
         for timeout in (0, 0.01):
-            with pytest.raises(LockTimeout), client.once(name, "a", timeout=timeout):
+            with pytest.raises(LockTimeout), client.once(name, "a", timeout=timeout, remember=DAY):
                 pytest.fail("entered")
-    with client.once(name, "a", timeout=0) as due:
+    with client.once(name, "a", timeout=0, remember=DAY) as due:
         assert due is None
 
 
 def test_a_job_that_lost_its_lock_is_not_recorded(
     client: Client, servers: Servers, name: str
 ) -> None:
-    with pytest.raises(LockLost), client.once(name, "a") as due:
+    with pytest.raises(LockLost), client.once(name, "a", remember=DAY) as due:
         servers.break_lock(name, due.token)
-    with client.once(name, "a") as due:
+    with client.once(name, "a", remember=DAY) as due:
         assert due
 
 
@@ -173,11 +206,11 @@ def test_a_job_that_returns_its_work_undone_is_not_recorded(
 
     for job in (lambda: asyncio.sleep(0), lambda: (it for it in "a"), lambda: stream()):
         with pytest.raises(TypeError, match="finish its work"):
-            client.once(name, "a")(job)()
+            client.once(name, "a", remember=DAY)(job)()
     for job in (wrapper, starter):
         with pytest.raises(TypeError, match="finish its work"):
-            asyncio.run(aclient.once(name, "a")(job)())
-    with client.once(name, "a") as due:
+            asyncio.run(aclient.once(name, "a", remember=DAY)(job)())
+    with client.once(name, "a", remember=DAY) as due:
         assert due
 
 
@@ -193,8 +226,11 @@ def test_a_result_that_merely_can_be_awaited_is_a_success_with_one_warning(
 
     row = Row()
     create.__qualname__ = name
-    assert [client.once(name, "a")(lambda: row)() for _ in range(2)] == [row, None]
-    assert [asyncio.run(aclient.once(name, "b")(create)()) for _ in range(2)] == [row, None]
+    assert [client.once(name, "a", remember=DAY)(lambda: row)() for _ in range(2)] == [row, None]
+    assert [asyncio.run(aclient.once(name, "b", remember=DAY)(create)()) for _ in range(2)] == [
+        row,
+        None,
+    ]
     assert asyncio.run(aclient.lock(name)(create)()) is row
     assert caplog.text.count(f"{name} returned an awaitable") == 1
 
@@ -203,14 +239,14 @@ def test_a_cancellation_after_a_success_keeps_the_record(
     aclient: AsyncClient, client: Client, name: str
 ) -> None:
     async def job(key: str) -> None:
-        async with aclient.once(name, key):
+        async with aclient.once(name, key, remember=DAY):
             asyncio.current_task().cancel()
 
     # The record can outrun one cancellation.
     for key in "abcdefghij":
         with pytest.raises(asyncio.CancelledError):
             asyncio.run(job(key))
-        with client.once(name, key) as due:
+        with client.once(name, key, remember=DAY) as due:
             assert due is None
 
 
@@ -223,15 +259,15 @@ def test_a_misused_job_is_refused() -> None:
 
     client = Client()
     for once, job in [
-        (client.once("a", "b"), coroutine),
-        (client.once("a", "b"), generator),
-        (AsyncClient().once("a", "b"), print),
+        (client.once("a", "b", remember=DAY), coroutine),
+        (client.once("a", "b", remember=DAY), generator),
+        (AsyncClient().once("a", "b", remember=DAY), print),
     ]:
         with pytest.raises(TypeError):
             once(job)
     for once, error, cause in [
-        (client.once("a", 2031), TypeError, "`key`"),
-        (client.once("a", ""), InvalidArgument, "key"),
+        (client.once("a", 2031, remember=DAY), TypeError, "`key`"),
+        (client.once("a", "", remember=DAY), InvalidArgument, "key"),
         (client.once_per("a", 0.5), InvalidArgument, "period"),
     ]:
         with pytest.raises(error, match=cause), once:

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 import uvloop
-from support import LONG_LEASE, Servers, Start, wait_until
+from support import DAY, LONG_LEASE, Servers, Start, wait_until
 
 import lockservice
 from lockservice import Client
@@ -55,7 +55,7 @@ async def hold(way: str, client: AsyncClient, lock: Any, name: str, entered: lis
         async with client.resume_ticket(await client.acquire_ticket(name, lease=LONG_LEASE)):
             await work()
     else:
-        async with client.once(name, "key") if way == "once" else lock:
+        async with client.once(name, "key", remember=DAY) if way == "once" else lock:
             await work()
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import signal
+import sysconfig
 import time
 
 import pytest
@@ -25,7 +26,7 @@ one_engine = pytest.mark.parametrize("shared_servers", ["pair"], indirect=True)
 WAITERS = {
     "ticket": f"lockservice.Client().acquire_ticket(NAME, lease={LONG_LEASE})",
     "any": f"lockservice.Client(lease={LONG_LEASE}).lock_any([NAME]).acquire()",
-    "once": f"lockservice.Client(lease={LONG_LEASE}).once(NAME, 'key').__enter__()",
+    "once": f"lockservice.Client(lease={LONG_LEASE}).once(NAME, 'k', remember=60).__enter__()",
     "blocking": f"lockservice.Client(lease={LONG_LEASE}).lock(NAME).acquire()",
     "asyncio": f"asyncio.run(lockservice.asyncio.Client(lease={LONG_LEASE}).lock(NAME).acquire())",
 }
@@ -78,6 +79,11 @@ def test_a_call_that_keeps_the_gil_keeps_the_lock(rival: Client, name: str, star
     assert not rival.lock(name).acquire(timeout=1.5 * SHORT_LEASE)
     program.proceed()
     assert program.finish(may_be_at_risk=True) == []
+
+
+@pytest.mark.skipif(not sysconfig.get_config_var("Py_GIL_DISABLED"), reason="the GIL is built in")
+def test_the_import_enables_the_gil_of_a_free_threaded_interpreter(start: Start) -> None:
+    assert start("print(sys._is_gil_enabled())").line() == "True"
 
 
 def test_an_inherited_client_works_as_a_new_one(servers: Servers, start: Start) -> None:

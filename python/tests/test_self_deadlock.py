@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from support import LONG_LEASE, PATIENCE, wait_until
+from support import DAY, LONG_LEASE, PATIENCE, wait_until
 
 import lockservice
 from lockservice import Client, LockTimeout
@@ -63,7 +63,7 @@ def read(client: Client, name: str, way: str, timeout: float) -> None:
 def test_a_reader_under_its_own_exclusive_grant_is_warned_at_once(
     client: Client, name: str, way: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    for outer in client.lock(name), client.once(name, "key"):
+    for outer in client.lock(name), client.once(name, "key", remember=DAY):
         caplog.clear()
         with outer, pytest.raises(LockTimeout):
             read(client, name, way, 0.01)

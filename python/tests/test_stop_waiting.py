@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
-from support import LONG_LEASE, PATIENCE, Start, wait_until
+from support import DAY, LONG_LEASE, PATIENCE, Start, wait_until
 
 from lockservice import Client, WaitStopped
 from lockservice._wait import Dispatcher
@@ -30,7 +30,7 @@ WAYS: dict[str, Callable[[Any, str], Any]] = {
     "campaign": lambda it, name: enter(it.campaign(name)),
     "lock_any": lambda it, name: enter(it.lock_any([name])),
     "lock_all": lambda it, name: enter(it.lock_all([f"first/{name}", name])),
-    "once": lambda it, name: enter(it.once(name, "key")),
+    "once": lambda it, name: enter(it.once(name, "key", remember=DAY)),
     "once_per": lambda it, name: enter(it.once_per(name, 3600)),
     "ticket": lambda it, name: it.acquire_ticket(name, lease=LONG_LEASE),
     "any_ticket": lambda it, name: it.acquire_any_ticket([name], lease=LONG_LEASE),
@@ -89,13 +89,13 @@ def test_a_grant_that_waits_for_the_event_loop_is_released(
 
 def test_holders_go_on_and_record(client: Client, rival: Client, name: str) -> None:
     ticket = client.acquire_ticket(f"{name}/ticket", lease=LONG_LEASE)
-    with client.once(name, "key") as due, client.rlock(f"{name}/inner") as inner:
+    with client.once(name, "key", remember=DAY) as due, client.rlock(f"{name}/inner") as inner:
         client.stop_waiting()
         assert due and not due.wait_lost(0.01)
         with client.rlock(inner.name), client.resume_ticket(ticket):
             inner.set_value("draining")
     assert not client.lock_all([name, inner.name, ticket.name]).locked()
-    with rival.once(name, "key") as due:
+    with rival.once(name, "key", remember=DAY) as due:
         assert not due
 
 

@@ -103,7 +103,7 @@ def test_a_lock_in_a_process_pool_excludes_its_sender(client: Client, name: str)
 
 def test_a_pickle_holds_nothing_but_a_copy_is_the_same_lock(client: Client, name: str) -> None:
     with client.lock(name) as held, client.rlock(f"{name}/r"):
-        sent = client, client.rlock(f"{name}/r"), client.once(f"{name}/job", "a")
+        sent = client, client.rlock(f"{name}/r"), client.once(f"{name}/job", "a", remember=60)
         other, rlock, job = pickle.loads(pickle.dumps(sent))
         assert rlock.held is None
     with other, rlock as outer, other.rlock(f"{name}/r") as inner, job as due:

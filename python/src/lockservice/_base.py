@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
 from types import FunctionType
 from typing import Any, Generic, TypeVar
@@ -14,6 +15,7 @@ from ._decorator import check_decorated, warn_once
 from ._errors import InvalidArgument
 from ._info import Entry, entries
 from ._lock import BaseLock
+from ._process import logger
 from ._requests import AskAll, AskAny, AskOne, Occasion
 from ._settings import (
     Duration,
@@ -71,6 +73,12 @@ class BaseOnce:
 
     def _use_as_decorator(self, job: object, *, is_async: bool) -> None:
         check_decorated(job, is_async=is_async)
+        if self._at_most is not None and not is_async:
+            raise InvalidArgument(
+                f"`at_most` cannot stop the decorated function {job!r}, so every replica would "
+                "repeat a slow run: remove `at_most`, or write `with ... as due` inside the "
+                "function, and call `due.check()` during the work"
+            )
         at, _ = self._schedule
         if at is not None:
             warn_once(
@@ -78,6 +86,24 @@ class BaseOnce:
                 "has a fixed `at`, so all its calls count for one period: "
                 "pass a timedelta, or use `with` inside the function",
             )
+
+    @contextlib.contextmanager
+    def _explaining_exit(self) -> Iterator[None]:
+        """Logs an exit with status 0, which would otherwise hide that the job has failed.
+
+        It cannot count as a success, because a handler of SIGTERM exits in the same way.
+        """
+        try:
+            yield
+        except SystemExit as error:
+            if error.code in (0, None):
+                logger.warning(
+                    "the job %r ended by `sys.exit`, which is a failure even with status 0, so it "
+                    "will run again: to record a success, return from the job or let its `with` "
+                    "block end, and exit after that",
+                    self._name,
+                )
+            raise
 
     def _use_as_block(self) -> None:
         try:
@@ -245,12 +271,20 @@ class BaseClient(Generic[L, R, J]):
     ) -> J:
         """Returns a job that runs under the lock `name` until it has succeeded once for `key`.
 
-        If `key` is a function, it is called for each run. Use that with a decorator. A success
-        is remembered for a day, or for `remember`: whole seconds up to 3,660 days, or "forever".
+        If `key` is a function, it is called for each run. Use that with a decorator.
+
+        `remember` is required. It says how long a success is remembered, after which the job runs
+        again for the same key: whole seconds up to 3,660 days, or "forever".
 
         `timeout` limits the wait for the lock. From 2 s on, it also covers outages, each for at
         most half as long as a success is remembered.
         """
+        if remember is None:
+            raise InvalidArgument(
+                "a job with a key must say how long its success is remembered: add "
+                '`remember="forever"` to never run it again for this key, or a time such as '
+                "`remember=timedelta(days=1)`"
+            )
         return self._once_type(
             self._connection, name, Occasion(key), None, remember, timeout, at_most
         )

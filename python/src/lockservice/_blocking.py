@@ -150,6 +150,7 @@ class RLock(Lock):
 @contextlib.contextmanager
 def _holding(held: Held) -> Iterator[None]:
     """Releases at the end of the block. For a job, an end without an exception is a success."""
+    held._begin_work()
     try:
         yield
     except BaseException as error:
@@ -167,7 +168,7 @@ class Once(BaseOnce):
     @contextlib.contextmanager
     def _run(self) -> Iterator[Held | None]:
         if guard := block(self._begin(threading.get_ident())):
-            with _holding(held := Held(guard)):
+            with _holding(held := Held(guard)), self._explaining_exit():
                 self._connection.own.note(threading.get_ident(), held, "exclusive")
                 yield held
         else:
@@ -278,7 +279,12 @@ class Client(BaseClient[Lock, RLock, Once]):
             yield held
 
     def close(self) -> None:
-        """Frees all locks of this client at once, so finish the work under them first."""
+        """Ends all waits, tells all holders, and frees the locks from `acquire`.
+
+        A `with` block, a decorated function or a job keeps its lock until it ends. This waits 1 s
+        for them, and then logs each lock that stays held. It waits up to the client's `timeout` for
+        the record of a job that has succeeded.
+        """
         if call := self._connection.close():
             block(call)
 

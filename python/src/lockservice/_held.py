@@ -72,6 +72,14 @@ class BaseHeld:
         self._was_lost = True
         logger.warning("the lock is lost name=%r token=%d reason=%s", self.name, self.token, cause)
 
+    def _begin_work(self) -> None:
+        """Makes `close` leave the lock held until its release. Gives a lost lock up, and raises."""
+        try:
+            self._guard.begin_work()
+        except LockLost:
+            self._release_in_background()
+            raise
+
     def _begin_release(self, has_succeeded: bool) -> _native.Call[object]:
         self._was_lost = self.lost
         return self._guard.release(has_succeeded)

@@ -53,6 +53,9 @@ class Holds(Generic[H]):
             self._by_scope.pop(id(hold.entry.scope), None)
         return self._all.pop(hold, False)
 
+    def blocks(self) -> list[Hold[H]]:
+        return [it for it in self._all.copy() if it.entry]
+
     def named(self, name: str) -> list[Hold[H]]:
         return [it for it in self._all.copy() if it.name == name]
 

@@ -157,8 +157,22 @@ class BaseLock(Generic[H]):
             self._connection.pin(hold)
             self._refill_block(hold)
         self._holds.add(hold)
+        if hold.entry:
+            self._begin_block(hold, is_new=entry is not None)
         self._connection.own.note(owner, held, self._ask.mode)
         return hold
+
+    def _begin_block(self, hold: Hold[H], *, is_new: bool) -> None:
+        """Makes `close` leave the lock to the block. Refuses a new block whose lock is lost."""
+        if self._is_reentrant and not self._connection.is_closed:
+            return  # `Connection.close` finds the hold
+        try:
+            hold.held._guard.begin_work()
+        except LockLost:
+            # A block that has acquired again runs already, and its end reports the loss.
+            if is_new:
+                self._abandon(hold)
+                raise
 
     def _refill_block(self, hold: Hold[H]) -> None:
         """A block that releases and acquires again, as `Condition.wait` does, has the new grant."""

@@ -224,7 +224,11 @@ class Lock(BaseLock[Held]):
         owner = self._owner()
         held = await self._grant(self._timeout, owner)
         watch = CancelOnLoss(held, lambda: self._abandon_with_loop(hold))
-        hold = self._add(held, owner, entry)
+        try:
+            hold = self._add(held, owner, entry)
+        except LockLost:
+            watch.stop(None)
+            raise
         hold.unwatch = watch.stop
         return held
 
@@ -268,6 +272,7 @@ class RLock(Lock):
 @contextlib.asynccontextmanager
 async def _holding(held: Held, lease: float) -> AsyncIterator[None]:
     """Releases at the end of the block. For a job, an end without an exception is a success."""
+    held._begin_work()
     watch = CancelOnLoss(held, held._abandon_with_loop)
 
     async def leave(error: BaseException | None) -> None:
@@ -296,7 +301,8 @@ class Once(BaseOnce):
         if guard := await complete(self._begin(_current_owner())):
             async with _holding(held := Held(guard), self._connection.lease):
                 self._connection.own.note(_current_owner(), held, "exclusive")
-                yield held
+                with self._explaining_exit():
+                    yield held
         else:
             yield None
 
@@ -396,7 +402,13 @@ class Client(BaseClient[Lock, RLock, Once]):
             yield held
 
     async def close(self) -> None:
-        """Frees all locks of this client at once, so finish the work under them first."""
+        """Ends all waits, cancels the `async with` blocks, and frees the locks from `acquire`.
+
+        A block, a decorated function or a job keeps its lock until it has ended. This waits 1 s for
+        them, and then logs each lock that stays held. It waits up to the client's `timeout` for the
+        record of a job that has succeeded. Inside a block, this call is cancelled with the block,
+        and the client is closed all the same.
+        """
         if call := self._connection.close():
             await complete(call)
         # A task that goes on would keep its holds alive. A block still needs to learn of its loss.

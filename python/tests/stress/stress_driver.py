@@ -11,6 +11,7 @@ import threading
 import time
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass
+from datetime import timedelta
 from typing import Any
 
 import lockservice
@@ -48,7 +49,7 @@ class Request:
 
     def lock(self, client: Any) -> Any:
         if self.way in ("once", "blocking-once"):
-            return client.once(self.names[0], self.key, **self.limits())
+            return client.once(self.names[0], self.key, remember=timedelta(days=1), **self.limits())
         if self.way == "all":
             return client.lock_all(self.names, **self.limits())
         if self.way == "any":
