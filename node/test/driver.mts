@@ -26,6 +26,8 @@ interface Attempt {
 }
 
 let current: Attempt | undefined;
+/** Set once the client is being closed under a callback, which then ignores its signal. */
+let outlastsClose = false;
 
 function say(line: string): void {
   writeSync(1, `${line}\n`);
@@ -62,7 +64,7 @@ async function work(attempt: Attempt, lock: Job | null): Promise<string> {
   await new Promise<void>((finish) => {
     attempt.work = { lock, finish };
     lock.signal.onabort = () => {
-      finish();
+      if (!outlastsClose) finish();
     };
     say(`held ${lock.token}`);
     if (CONTRACT_HANGS !== undefined) {
@@ -103,6 +105,12 @@ function cancel(then: () => void): void {
   setImmediate(then);
 }
 
+async function close(): Promise<void> {
+  outlastsClose = process.argv[2] !== "acquire" && current?.work !== undefined;
+  await client.close();
+  if (outlastsClose) say("running");
+}
+
 process.on("warning", ({ message }) => {
   if (message.includes("waits for itself")) say("warned");
 });
@@ -121,6 +129,8 @@ for await (const line of createInterface(process.stdin)) {
   else if (order === "cancel-block") cancel(block);
   else if (order === "block") block();
   else if (order === "again") void client.acquire(name);
+  else if (order === "close") void close();
+  else if (order === "crash") void Promise.reject(new Error("the table has ordered a crash"));
   else throw new Error(`unknown order: ${line}`);
 }
 process.exit();

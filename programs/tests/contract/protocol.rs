@@ -10,6 +10,7 @@
 //! | `CONTRACT_UNBLOCK` | a file that ends [`Order::Block`] once it exists |
 //! | `CONTRACT_AT_MOST` | if set, the longest time to hold the lock, in whole seconds |
 //! | `CONTRACT_HANGS` | if set, the work says `held`, hangs until that file exists, and then ends |
+//! | `CONTRACT_CRASHES` | if set, [`Order::Crash`] will come, so the work may need another thread |
 //!
 //! Each [`Order::Acquire`] begins an *attempt*, which ends with one of the reports from
 //! [`Report::Released`] on. The driver is then idle, and ignores a `release`.
@@ -38,13 +39,19 @@ pub(crate) enum Order {
     End,
     /// `again`: the work waits for its own lock.
     Again,
+    /// `close`: closes the client beside the attempt. Work that the library runs, and that can
+    /// outlast `close`, does so: the driver says [`Report::Running`] once `close` has returned.
+    Close,
+    /// `crash`: an uncaught error or a panic outside the work ends the program. If the exit waits
+    /// for the work, the driver says [`Report::Running`].
+    Crash,
     /// SIGTERM to the process group, which is not a line.
     Terminate,
     /// SIGKILL to the process group, which is not a line.
     Kill,
 }
 
-const ORDERS: [(&str, Order); 10] = [
+const ORDERS: [(&str, Order); 12] = [
     ("acquire", Order::Acquire(None)),
     ("release", Order::Release),
     ("check", Order::Check),
@@ -53,6 +60,8 @@ const ORDERS: [(&str, Order); 10] = [
     ("cancel-block", Order::CancelAndBlock),
     ("end", Order::End),
     ("again", Order::Again),
+    ("close", Order::Close),
+    ("crash", Order::Crash),
     ("SIGTERM", Order::Terminate),
     ("SIGKILL", Order::Kill),
 ];

@@ -272,9 +272,7 @@ impl Scene<'_> {
         let mut report = self.driver.report().await?;
         let is_cut_short = report != Report::Running;
         if !is_cut_short {
-            sleep(LINGER).await;
-            let listed = self.is_still_listed().await;
-            ensure!(listed.is_ok(), "the lock was freed while its work ran");
+            self.stays_held().await?;
             self.driver.tell(Order::Release);
             report = self.driver.report().await?;
         }
@@ -283,6 +281,23 @@ impl Scene<'_> {
             "expected `cancelled`, found `{report}`"
         );
         Ok(is_cut_short)
+    }
+
+    /// Checks that the lock stays held for work that has not ended.
+    pub(crate) async fn stays_held(&self) -> Verdict {
+        sleep(LINGER).await;
+        let listed = self.is_still_listed().await;
+        ensure!(listed.is_ok(), "the lock was freed while its work ran");
+        Ok(())
+    }
+
+    /// Checks that the judge gets the lock of a dead driver within its lease, and finds no record.
+    pub(crate) async fn is_left_to_its_lease(&mut self) -> Verdict {
+        let turn = Box::pin(self.take_over());
+        let what = "the next holder's turn";
+        let _judge = self.control.within(self.launcher.lease, what, turn).await?;
+        self.has_stopped().await?;
+        self.has_no_record().await
     }
 
     /// Checks that the work has stopped, or was told to, when the judge gets the lock.

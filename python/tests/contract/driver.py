@@ -14,6 +14,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable
+from datetime import timedelta
 from typing import Any
 
 import lockservice
@@ -23,7 +24,10 @@ LEASE = int(os.environ["CONTRACT_LEASE"])
 NAMES = os.environ["CONTRACT_NAMES"].split()
 AT_MOST = int(os.environ.get("CONTRACT_AT_MOST", "0")) or None
 HANGS = "CONTRACT_HANGS" in os.environ
+CRASHES = "CONTRACT_CRASHES" in os.environ
 POLL_SECONDS = 0.1
+
+crash_ordered = threading.Event()
 
 
 class GiveUp(Exception):
@@ -43,6 +47,9 @@ def say(line: str) -> None:
 
 def read_orders(receive: Callable[[str], object]) -> None:
     for line in sys.stdin:
+        if line.strip() == "crash":
+            crash_ordered.set()
+            return  # a thread that reads stdin would abort the exit
         receive(line.strip())
     os._exit(0)
 
@@ -78,10 +85,9 @@ def limit(order: str) -> float | None:
 
 
 def lock(client: Any, names: list[str], timeout: float | None) -> Any:
-    if WAY == "once":
-        return client.once(names[0], "key", timeout=timeout, at_most=AT_MOST)
-    if WAY == "forever":
-        return client.once(names[0], "key", timeout=timeout, at_most=AT_MOST, remember="forever")
+    if WAY in ("once", "forever"):
+        remember = timedelta(days=1) if WAY == "once" else "forever"
+        return client.once(names[0], "key", timeout=timeout, at_most=AT_MOST, remember=remember)
     if WAY == "lock":
         return client.lock(names[0], timeout=timeout, at_most=AT_MOST)
     return getattr(client, f"lock_{WAY}")(names, timeout=timeout, at_most=AT_MOST)
@@ -115,9 +121,11 @@ class Blocking:
         self.client = lockservice.Client(lease=LEASE)
         self.orders: queue.SimpleQueue[str] = queue.SimpleQueue()
         self.is_in_a_call = False
+        self.outlasts_close = False
 
     def run(self) -> None:
-        signal.signal(signal.SIGTERM, self.on_signal)
+        if not CRASHES:
+            signal.signal(signal.SIGTERM, self.on_signal)
         threading.Thread(target=read_orders, args=[self.receive], daemon=True).start()
         while True:
             order = self.orders.get()
@@ -126,6 +134,11 @@ class Blocking:
     def receive(self, order: str) -> None:
         if order == "cancel":
             signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
+        elif order == "close":
+            self.outlasts_close = not self.is_in_a_call
+            self.client.close()
+            if self.outlasts_close:
+                say("running")
         else:
             self.orders.put(order)
 
@@ -162,7 +175,8 @@ class Blocking:
             try:
                 order = self.orders.get(timeout=POLL_SECONDS)
             except queue.Empty:
-                held.check()
+                if not self.outlasts_close:
+                    held.check()
                 continue
             if order == "release":
                 return
@@ -177,11 +191,13 @@ class Asyncio:
     def __init__(self) -> None:
         self.client = lockservice.asyncio.Client(lease=LEASE)
         self.task: asyncio.Task[None] | None = None
+        self.closing: asyncio.Task[None] | None = None
         self.is_working = False
 
     def run(self) -> None:
         loop = self.loop = asyncio.new_event_loop()
-        loop.add_signal_handler(signal.SIGTERM, self.receive, "cancel")
+        if not CRASHES:
+            loop.add_signal_handler(signal.SIGTERM, self.receive, "cancel")
         reader = threading.Thread(
             target=read_orders, args=[lambda it: loop.call_soon_threadsafe(self.receive, it)]
         )
@@ -194,6 +210,8 @@ class Asyncio:
     def receive(self, order: str) -> None:
         if order == "end":
             self.loop.stop()
+        elif order == "close":
+            self.closing = asyncio.create_task(self.client.close())
         elif order.startswith("acquire"):
             self.orders: asyncio.Queue[str] = asyncio.Queue()
             self.task = asyncio.create_task(self.attempt(order))
@@ -230,14 +248,23 @@ class Asyncio:
             if HANGS:
                 keep_the_gil()
                 return
-            while (order := await self.orders.get()) != "release":
-                if order == "again":
-                    await (await self.enter(list(held.tokens), None)).__aenter__()
-                obey(order, held)
+            await self.obey_until_release(held)
+        except asyncio.CancelledError:
+            if self.closing:  # the work is slow to stop
+                await self.closing
+                say("running")
+                await self.obey_until_release(held)
+            raise
         finally:
             self.is_working = False
             while not self.orders.empty():
                 say(reply_when_idle(self.orders.get_nowait()))
+
+    async def obey_until_release(self, held: lockservice.asyncio.Held) -> None:
+        while (order := await self.orders.get()) != "release":
+            if order == "again":
+                await (await self.enter(list(held.tokens), None)).__aenter__()
+            obey(order, held)
 
 
 def main() -> None:
@@ -247,6 +274,10 @@ def main() -> None:
         if inspect.iscoroutine(shown := driver.client.show(NAMES[0])):
             asyncio.run(shown)
     say("ready")
+    if CRASHES:
+        threading.Thread(target=driver.run, daemon=True).start()
+        crash_ordered.wait()
+        raise RuntimeError("the table has ordered a crash")
     driver.run()
 
 

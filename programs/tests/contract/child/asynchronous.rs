@@ -2,7 +2,8 @@
 
 use std::pin::{Pin, pin};
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
+use std::thread;
 use std::time::Duration;
 
 use lockservice::{
@@ -15,13 +16,11 @@ use tokio::time::timeout;
 
 use super::errors::{acquired, not_due};
 use super::{
-    CAPACITY, Outcome, POLL, answer_check, at_most, block, builder, hang, hangs, lease, limited,
-    name, names, pause, read_orders, say,
+    CAPACITY, IS_CLOSING, IS_ON_THREAD, Outcome, POLL, answer_check, at_most, block, builder,
+    crash, goes_on, hang, hangs, lease, limited, name, names, pause, read_orders, report_running,
+    say,
 };
 use crate::protocol::{Order, Report};
-
-/// Whether work runs on a thread, where no cancellation reaches it.
-static IS_ON_THREAD: AtomicBool = AtomicBool::new(false);
 
 /// The mutex of the ways that use one.
 static MUTEX: OnceLock<CohortMutex> = OnceLock::new();
@@ -48,16 +47,36 @@ pub(super) fn run(way: &str) {
             .worker_threads(2)
             .enable_all()
             .build();
-        let task = async move { drop(serve(&connect().await, &mut orders, guard).await) };
+        let task = async move { (serve(&connect().await, &mut orders, guard).await, orders) };
         let workers = workers.expect("a runtime");
-        return workers.block_on(workers.spawn(task)).expect("no panic");
+        let ((running, _), orders) = workers.block_on(workers.spawn(task)).expect("no panic");
+        crash_beside(running, workers, orders);
     }
     let clerk = runtime.block_on(connect());
-    let running = runtime.block_on(serve(&clerk, &mut orders, |it| attempt(way, it)));
+    let attempt = |it| attempt(way.to_owned(), it);
+    let (running, order) = runtime.block_on(serve(&clerk, &mut orders, attempt));
+    if order == Order::Crash {
+        crash_beside(running, runtime, orders);
+    }
     runtime.shutdown_background();
     drop(running.future);
     current_thread().block_on(cancelled(&running.work, &mut orders));
     while orders.blocking_recv().is_some() {}
+}
+
+/// Panics while the attempt is a task of `runtime`, as the body of `#[tokio::main]` would. The
+/// unwinding drops the runtime, which drops its tasks and waits for its blocking threads.
+#[expect(clippy::needless_pass_by_value, reason = "the panic drops the runtime")]
+fn crash_beside(
+    running: Running<impl Future<Output = Outcome> + Send + 'static>,
+    runtime: Runtime,
+    mut orders: mpsc::Receiver<Order>,
+) -> ! {
+    let Running { future, work } = running;
+    runtime.spawn(future);
+    report_running();
+    thread::spawn(move || orders.blocking_recv().map(|order| work.try_send(order)));
+    crash();
 }
 
 fn current_thread() -> Runtime {
@@ -74,12 +93,13 @@ async fn connect() -> Clerk {
     clerk
 }
 
-/// Executes orders until [`Order::End`], and returns the attempt that it interrupts.
+/// Executes orders until [`Order::End`] or [`Order::Crash`]. Returns the attempt that the order
+/// interrupts, and the order.
 async fn serve<F: Future<Output = Outcome>>(
     clerk: &Clerk,
     orders: &mut mpsc::Receiver<Order>,
     way: impl Fn(Attempt) -> F,
-) -> Running<F> {
+) -> (Running<F>, Order) {
     loop {
         let limit = match next(orders).await {
             Order::Acquire(limit) => limit,
@@ -94,18 +114,19 @@ async fn serve<F: Future<Output = Outcome>>(
             limit,
             orders: inbox,
         }));
-        if let Some(running) = supervise(Running { future, work }, orders).await {
-            return running;
+        if let Some(interrupted) = supervise(clerk, Running { future, work }, orders).await {
+            return interrupted;
         }
     }
 }
 
-/// Polls an attempt until it ends. Returns the unfinished attempt if the runtime is ordered to end
-/// first.
+/// Polls an attempt until it ends. Returns the unfinished attempt and the order, if one ends the
+/// runtime first.
 async fn supervise<F: Future<Output = Outcome>>(
+    clerk: &Clerk,
     mut running: Running<F>,
     orders: &mut mpsc::Receiver<Order>,
-) -> Option<Running<F>> {
+) -> Option<(Running<F>, Order)> {
     loop {
         let order = tokio::select! {
             biased;
@@ -117,7 +138,8 @@ async fn supervise<F: Future<Output = Outcome>>(
         };
         match order {
             Order::Block => block(),
-            Order::End => return Some(running),
+            Order::End | Order::Crash => return Some((running, order)),
+            Order::Close => drop(tokio::spawn(close(clerk.clone()))),
             Order::Cancel => {
                 drop(running.future);
                 cancelled(&running.work, orders).await;
@@ -135,22 +157,27 @@ async fn supervise<F: Future<Output = Outcome>>(
     }
 }
 
+async fn close(clerk: Clerk) {
+    IS_CLOSING.store(true, Ordering::SeqCst);
+    clerk.close().await;
+    report_running();
+}
+
 async fn next(orders: &mut mpsc::Receiver<Order>) -> Order {
     orders.recv().await.expect("the process exits with stdin")
 }
 
 /// Reports a cancellation, once the work has ended.
 async fn cancelled(work: &mpsc::Sender<Order>, orders: &mut mpsc::Receiver<Order>) {
-    if IS_ON_THREAD.load(Ordering::SeqCst) {
-        say(&Report::Running);
+    if report_running() {
         let _ = work.send(next(orders).await).await;
         work.closed().await;
     }
     say(&Report::Cancelled);
 }
 
-async fn attempt(way: &str, it: Attempt) -> Outcome {
-    match way {
+async fn attempt(way: String, it: Attempt) -> Outcome {
+    match way.as_str() {
         "guard" => guard(it).await,
         "with-guard" => with_guard(it).await,
         "with-guard-blocking" => with_guard_blocking(it).await,
@@ -383,7 +410,7 @@ impl Attempt {
         if hangs() {
             hang();
         }
-        while !hangs() && state() != GuardState::Lost {
+        while !hangs() && goes_on(&state) {
             match self.orders.try_recv() {
                 Ok(Order::Check) => answer_check(state()),
                 Ok(Order::Again) => drop(Handle::current().block_on(self.clerk.acquire(name()))),

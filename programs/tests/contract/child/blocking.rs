@@ -1,5 +1,7 @@
 //! The drivers of the blocking client. A cancellation is an early return, which drops the guard.
 
+use std::sync::atomic::Ordering;
+use std::thread;
 use std::time::Duration;
 
 use lockservice::blocking::{Clerk, LockGuard, OnceRequest};
@@ -8,8 +10,8 @@ use tokio::sync::mpsc;
 
 use super::errors::{acquired, not_due};
 use super::{
-    Outcome, answer_check, at_most, block, builder, hang, hangs, lease, limited, name, names,
-    pause, read_orders, say,
+    CAPACITY, IS_CLOSING, IS_ON_THREAD, Outcome, answer_check, at_most, block, builder, crash,
+    goes_on, hang, hangs, lease, limited, name, names, pause, read_orders, report_running, say,
 };
 use crate::protocol::{Order, Report};
 
@@ -19,27 +21,31 @@ struct Driver {
     limit: Option<Duration>,
 }
 
+/// Runs the attempts on another thread, so that this one can close the clerk or crash beside them.
 pub(super) fn run(way: &str) {
-    let orders = read_orders();
+    let mut orders = read_orders();
     // A blocking clerk cannot connect lazily, and a short timeout may expire on a busy machine, so
     // the driver retries until it is connected.
     let clerk = std::iter::repeat_with(|| Clerk::connect_with(builder())).find_map(Result::ok);
-    let mut driver = Driver {
-        clerk: clerk.expect("it tries until it is connected"),
-        orders,
+    let clerk = clerk.expect("it tries until it is connected");
+    let (work, inbox) = mpsc::channel(CAPACITY);
+    let driver = Driver {
+        clerk: clerk.clone(),
+        orders: inbox,
         limit: None,
     };
+    let way = way.to_owned();
+    thread::spawn(move || driver.serve(&way));
     say(&Report::Ready);
-    while let Some(order) = driver.orders.blocking_recv() {
-        let Order::Acquire(limit) = order else {
-            answer_idle(order);
-            continue;
-        };
-        driver.limit = limit;
-        match driver.attempt(way) {
-            Ok(()) => say(&Report::Released),
-            Err(Report::Blocked) => block(),
-            Err(report) => say(&report),
+    while let Some(order) = orders.blocking_recv() {
+        match order {
+            Order::Close => {
+                IS_CLOSING.store(true, Ordering::SeqCst);
+                clerk.clone().close();
+                report_running();
+            }
+            Order::Crash => crash(),
+            _ => work.blocking_send(order).expect("the attempts go on"),
         }
     }
 }
@@ -53,6 +59,21 @@ pub(super) fn answer_idle(order: Order) {
 }
 
 impl Driver {
+    fn serve(mut self, way: &str) {
+        while let Some(order) = self.orders.blocking_recv() {
+            let Order::Acquire(limit) = order else {
+                answer_idle(order);
+                continue;
+            };
+            self.limit = limit;
+            match self.attempt(way) {
+                Ok(()) => say(&Report::Released),
+                Err(Report::Blocked) => block(),
+                Err(report) => say(&report),
+            }
+        }
+    }
+
     fn attempt(&mut self, way: &str) -> Outcome {
         match way {
             "guard" => self.guard(),
@@ -93,12 +114,14 @@ impl Driver {
 
     fn with_lock(&mut self) -> Outcome {
         let request = limited!(at_most!(self.clerk.request(name())), self.limit);
-        request.with_lock(|guard| self.work(guard.token(), || guard.state()))?
+        request.with_lock(|guard| self.work_in_closure(guard.token(), || guard.state()))?
     }
 
     fn all(&mut self) -> Outcome {
         let clerk = self.clerk.clone();
-        clerk.with_locks(names(), |all| self.work(all[0].token(), || all[0].state()))?
+        clerk.with_locks(names(), |all| {
+            self.work_in_closure(all[0].token(), || all[0].state())
+        })?
     }
 
     fn once(&mut self, request: OnceRequest) -> Outcome {
@@ -136,6 +159,13 @@ impl Driver {
         Ok(guard.release()?)
     }
 
+    fn work_in_closure(&mut self, token: Token, state: impl Fn() -> GuardState) -> Outcome {
+        IS_ON_THREAD.store(true, Ordering::SeqCst);
+        let outcome = self.work(token, state);
+        IS_ON_THREAD.store(false, Ordering::SeqCst);
+        outcome
+    }
+
     /// Works until an order ends that. Returns `Ok` after a loss, so the way must report it.
     fn work(&mut self, token: Token, state: impl Fn() -> GuardState) -> Outcome {
         say(&Report::Held(Some(token)));
@@ -143,7 +173,7 @@ impl Driver {
             hang();
             return Ok(());
         }
-        while state() != GuardState::Lost {
+        while goes_on(&state) {
             match self.orders.try_recv() {
                 Ok(Order::Check) => answer_check(state()),
                 Ok(Order::Block) => block(),

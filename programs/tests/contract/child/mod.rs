@@ -9,6 +9,7 @@ use std::fmt::Debug;
 use std::io::{self, Write as _};
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -36,6 +37,12 @@ const POLL: Duration = Duration::from_millis(100);
 
 /// More orders than a situation has in flight.
 const CAPACITY: usize = 16;
+
+/// Whether the library runs work on a thread, where no cancellation reaches it.
+static IS_ON_THREAD: AtomicBool = AtomicBool::new(false);
+
+/// Whether [`Order::Close`] has come.
+static IS_CLOSING: AtomicBool = AtomicBool::new(false);
 
 /// The end of an attempt, which is a success if `Ok`.
 type Outcome = Result<(), Report>;
@@ -92,6 +99,25 @@ fn answer_check(state: GuardState) {
     } else {
         Report::Working
     });
+}
+
+/// Whether work that polls its guard goes on. Work that the library runs outlasts `close`.
+fn goes_on(state: impl Fn() -> GuardState) -> bool {
+    state() != GuardState::Lost
+        || IS_CLOSING.load(Ordering::SeqCst) && IS_ON_THREAD.load(Ordering::SeqCst)
+}
+
+/// Says [`Report::Running`] if the library runs work on a thread. Returns whether it does.
+fn report_running() -> bool {
+    let is_running = IS_ON_THREAD.load(Ordering::SeqCst);
+    if is_running {
+        say(&Report::Running);
+    }
+    is_running
+}
+
+fn crash() -> ! {
+    panic!("the table has ordered a crash");
 }
 
 /// Reads stdin on a thread. The process exits at its end, whatever its other threads are doing.

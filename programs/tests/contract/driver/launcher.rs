@@ -62,6 +62,10 @@ impl Launcher {
             ),
             ("CONTRACT_AT_MOST", situation.at_most.map(seconds)),
             ("CONTRACT_HANGS", situation.hangs.then(|| "true".to_owned())),
+            (
+                "CONTRACT_CRASHES",
+                situation.crashes.then(|| "true".to_owned()),
+            ),
             ("CONTRACT_NESTING", situation.nesting.map(Into::into)),
         ];
         let settings = settings.into_iter();

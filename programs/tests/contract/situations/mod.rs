@@ -1,5 +1,6 @@
 //! The situations: the rows of the table. Each is written once, for all ways.
 
+mod ending;
 mod hold_limit;
 mod network;
 mod program;
@@ -35,6 +36,10 @@ const MOMENT: Duration = Duration::from_millis(300);
 type Play = dyn for<'a> Fn(&'a mut Scene<'_>) -> LocalBoxFuture<'a, Verdict>;
 
 /// What happens to a program that waits, holds or releases, and the settings that it has.
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "they are independent settings"
+)]
 pub(crate) struct Situation {
     pub(crate) name: &'static str,
     pub(crate) play: Box<Play>,
@@ -54,6 +59,8 @@ pub(crate) struct Situation {
     pub(crate) at_most: Option<Duration>,
     /// Whether the work hangs as soon as it has begun.
     pub(crate) hangs: bool,
+    /// Whether the program will be ordered to crash.
+    pub(crate) crashes: bool,
     /// The layer of a client that has to cope with it.
     pub(crate) layer: Layer,
     /// Whether it waits for no lease or timeout, and so can start last.
@@ -66,6 +73,7 @@ pub(crate) fn all() -> Vec<Situation> {
         network::all(),
         program::all(),
         hold_limit::all(),
+        ending::all(),
     ];
     all.into_iter().flatten().collect()
 }
@@ -88,6 +96,7 @@ impl Situation {
             nesting: None,
             at_most: None,
             hangs: false,
+            crashes: false,
             layer: Layer::Holding,
             is_quick: false,
         }

@@ -179,16 +179,7 @@ async fn killed_waiter(scene: &mut Scene<'_>) -> Verdict {
 async fn killed_holder(scene: &mut Scene<'_>) -> Verdict {
     scene.hold().await?;
     scene.driver.tell(Order::Kill);
-    let _judge = scene
-        .control
-        .within(
-            SHORT_LEASE,
-            "the next holder's turn",
-            Box::pin(scene.take_over()),
-        )
-        .await?;
-    scene.has_stopped().await?;
-    scene.has_no_record().await
+    scene.is_left_to_its_lease().await
 }
 
 /// After a break, the next holder need not wait for the work to stop, but the work must still stop.
