@@ -68,9 +68,8 @@
 //!   differ: a resource that checks them refuses the holder of the lower one once the other has
 //!   written. When the partition heals, one state is kept, and a guard that is not in it is lost
 //!   ([`LossReason::Diverged`]).
-//! - A server that drops off the network can cause such a partition, unless the pair has an
-//!   isolation address (`--isolation-address`). With one, that server of a whole pair acknowledges
-//!   nothing, and undoes nothing that the other one has done.
+//! - A server of a whole pair that drops off the network causes no such partition. It finds that
+//!   out by its isolation address (`--isolation-address`), and acknowledges nothing.
 //! - Nothing is on disk. If both servers are lost, or the second before the pair is whole again,
 //!   all locks are gone, and a new pair starts with none held.
 //!

@@ -56,8 +56,8 @@
 //! | [`Refusal::UnknownSession`] | not by this attempt | open a new session |
 //! | any other [`Refusal`] | not by this attempt | see the variant |
 //!
-//! The survivor of a pair may refuse requests until a repetition shows that its replies arrive, and
-//! the next server is then the lost one. If no server confirms a renewal within the lease, stop the
+//! The survivor of a pair may refuse a request just before it takes over, and the next server is
+//! then the lost one. If no server confirms a renewal within the lease, stop the
 //! work that needs the lock.
 //!
 //! Recorded results end with their session. So repeat a call in a new session only if none of its

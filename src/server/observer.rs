@@ -142,10 +142,8 @@ impl Observer {
     #[cfg(all(feature = "quorum", feature = "testkit"))]
     pub async fn record_promises(self, ledger: super::durability::Ledger) {
         self.started().await;
-        let recording = self.shared().and_then(|shared| match &shared.engine {
-            crate::engine::Engine::Quorum(member) => Some(ledger.record(member)),
-            crate::engine::Engine::Pair(_) => None,
-        });
+        let shared = self.shared();
+        let recording = shared.and_then(|it| it.engine.record_promises(ledger));
         if let Some(recording) = recording {
             recording.await;
         }

@@ -68,7 +68,9 @@ pub trait Faults {
     ///
     /// # Panics
     ///
-    /// The default implementation panics. A pair and a cluster override it.
+    /// The default implementation panics. A pair and a cluster override it. A pair of processes
+    /// panics too, unless it runs
+    /// [`without_isolation_address`](super::PairOptions::without_isolation_address).
     fn unplug(&self, server: ServerId) {
         panic!("cannot unplug server {server}: this type must implement `Faults::unplug`");
     }
@@ -85,12 +87,15 @@ pub trait Faults {
 }
 
 /// Implements [`Faults`] for a type with the field `nodes` and the method `spawn`. The faults are
-/// inherent methods too, so that callers need not import the trait.
+/// inherent methods too, so that callers need not import the trait. A second argument names a
+/// method of its `options` that may refuse `unplug`.
 macro_rules! impl_faults {
-    ($kit:ty) => {
-        impl_faults!($kit, kill stop wake deafen undeafen, cut_client mend_client);
+    ($kit:ty $(, $check_unplug:ident)?) => {
+        impl_faults!(
+            $kit; kill stop wake deafen undeafen, cut_client mend_client; $($check_unplug)?
+        );
     };
-    ($kit:ty, $($of_server:ident)*, $($of_front:ident)*) => {
+    ($kit:ty; $($of_server:ident)*, $($of_front:ident)*; $($check_unplug:ident)?) => {
         /// The methods of [`Faults`].
         impl $kit {
             $(#[doc = concat!("See [`Faults::", stringify!($of_server), "`].")]
@@ -105,6 +110,7 @@ macro_rules! impl_faults {
 
             /// See [`Faults::unplug`].
             pub fn unplug(&self, server: ServerId) {
+                $(self.options.$check_unplug();)?
                 self.nodes[server.index()].set_unplugged(true, &self.nodes);
             }
 

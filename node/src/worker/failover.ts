@@ -240,7 +240,7 @@ class Failover {
     else this.#retryTimer ??= setTimeout(this.#retry, this.#servers.backoff(++this.#failures));
   }
 
-  /** The survivor of a pair may refuse requests until a repetition shows that it is heard. */
+  /** The survivor of a pair may refuse a request just before it takes over. */
   #repeatAt(server: Server): void {
     this.#hasRepeated = true;
     this.#retryAt(server);

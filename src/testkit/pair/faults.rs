@@ -10,7 +10,7 @@ use crate::testkit::node::Node;
 use crate::testkit::{Direction, Faults, Proxy};
 use crate::types::ServerId;
 
-impl_faults!(Pair);
+impl_faults!(Pair, check_may_unplug);
 
 /// Faults of both servers.
 impl Pair {
@@ -38,7 +38,7 @@ impl Pair {
         config.listen = Some(self.behind.address(server).clone());
         config.peer_addr = Some(self.link_to(server.peer()).addr().clone());
         config.network = self.network();
-        if self.options.has_isolation_address {
+        if self.options.has_isolation_address() {
             config.isolation_addresses.push(router::address());
             config.network = Arc::new(WithRouter {
                 network: config.network,

@@ -57,7 +57,12 @@ impl DevOptions {
         data_dir: Option<&Path>,
     ) -> Result<Vec<ServerOptions>, CountError> {
         let Some(count) = self.quorum else {
-            let servers = ServerId::BOTH.map(|me| self.tuning.server(servers, me));
+            let servers = ServerId::BOTH.map(|me| {
+                let mut server = self.tuning.server(servers, me);
+                // Both servers are in this process, whatever their addresses look like.
+                server.needs_isolation_address = false;
+                server
+            });
             return Ok(servers.map(ServerOptions::Pair).into());
         };
         let addresses = addresses(servers, count)?;
