@@ -2,8 +2,9 @@
 
 Each server has a network namespace, the clients share one, and a router in a further one joins
 them. Only the router filters, so a fault begins at one instant and no sender's kernel learns of it.
-The exception is a pulled cable. With `--isolation`, each host asks by ARP for each other one, as on
-a LAN, so a server that gets its carrier back can reach one host before another.
+The exception is a pulled cable. For a pair with an isolation address, each host asks by ARP for
+each other one, as on a LAN, so a server that gets its carrier back can reach one host before
+another.
 The namespaces are mounted as HOST.net in the run's directory, and end with the caller's mounts.
 """
 

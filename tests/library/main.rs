@@ -12,6 +12,7 @@ mod drain;
 mod fence;
 #[cfg(target_os = "linux")]
 mod file_calls;
+mod isolation_address;
 mod job_outages;
 mod job_recipes;
 mod leader_example;

@@ -49,7 +49,7 @@ trait Kit: Faults {
 
 impl Kit for Pair {
     async fn new() -> Self {
-        Self::start(PairOptions::memory().isolation_address()).await
+        Self::start(PairOptions::memory()).await
     }
 
     fn network(&self) -> Arc<dyn Network> {

@@ -123,9 +123,14 @@ async fn nobody_learns_of_the_crash_of_an_unplugged_server() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_address_in_a_report_serves_a_client_on_the_unplugged_host() {
-    let isolated = PairOptions::memory().isolation_address();
-    for (options, expected) in [(PairOptions::memory(), Some(true)), (isolated, None)] {
+async fn a_client_on_the_unplugged_host_gets_a_held_lock_only_without_an_isolation_address() {
+    let off = PairOptions::memory().without_isolation_address();
+    let on_again = off.clone().isolation_address();
+    for (options, expected) in [
+        (PairOptions::memory(), None),
+        (off, Some(true)),
+        (on_again, None),
+    ] {
         let pair = Pair::start(options).await;
         let address = pair.reports().await[0].address.to_string();
         let local = Clerk::builder(address.parse().expect("an address"));

@@ -1,8 +1,8 @@
 //! The host of one server loses its network and gets it back, while clients work at the others.
 //!
-//! Without an isolation address, both servers of a pair then go on alone. The unplugged one misses
-//! all work, and in a long outage it expires every session. Its state must neither win nor answer a
-//! client. With an isolation address, it finds out that it is the one that is cut off.
+//! By its isolation address, a server of a pair finds out that it is the one that is cut off.
+//! Without one, both servers go on alone. The unplugged one misses all work, and in a long outage
+//! it expires every session. Its state must not win, but it does answer whoever asks it first.
 
 use std::time::Duration;
 
@@ -39,13 +39,9 @@ async fn pair(primary: ServerId, unplugged: ServerId) -> Scene<Pair> {
     pair_with(PairOptions::memory(), primary, unplugged).await
 }
 
-async fn pair_with_address(primary: ServerId, unplugged: ServerId) -> Scene<Pair> {
-    pair_with(
-        PairOptions::memory().isolation_address(),
-        primary,
-        unplugged,
-    )
-    .await
+async fn pair_without_address(primary: ServerId, unplugged: ServerId) -> Scene<Pair> {
+    let options = PairOptions::memory().without_isolation_address();
+    pair_with(options, primary, unplugged).await
 }
 
 async fn pair_with(options: PairOptions, primary: ServerId, unplugged: ServerId) -> Scene<Pair> {
@@ -189,14 +185,33 @@ outages! {
     backup_b => pair(ServerId::A, ServerId::B),
     primary_b => pair(ServerId::B, ServerId::B),
     backup_a => pair(ServerId::B, ServerId::A),
-    primary_with_isolation_address => pair_with_address(ServerId::A, ServerId::A),
-    backup_with_isolation_address => pair_with_address(ServerId::A, ServerId::B),
     leader => cluster(true),
     follower => cluster(false),
 }
 
+#[tokio::test(start_paused = true)]
+async fn without_an_isolation_address_the_state_that_clients_have_used_wins() {
+    for primary in ServerId::BOTH {
+        for unplugged in ServerId::BOTH {
+            for length in [SHORT, LONG] {
+                let scene = async || pair_without_address(primary, unplugged).await;
+                Box::pin(scene().await.acknowledged_work_stays(length)).await;
+                Box::pin(scene().await.holders_keep_their_locks(length)).await;
+            }
+        }
+    }
+}
+
+/// The control, which shows that the scene can reveal a second holder.
+#[tokio::test(start_paused = true)]
+#[should_panic(expected = "the lock has two holders")]
+async fn without_an_isolation_address_a_newcomer_gets_a_held_lock() {
+    let scene = pair_without_address(ServerId::A, ServerId::A).await;
+    Box::pin(scene.a_newcomer_gets_no_held_lock(LONG)).await;
+}
+
 async fn the_unplugged_server_finds_out(options: PairOptions) {
-    let pair = Pair::start(options.isolation_address()).await;
+    let pair = Pair::start(options).await;
     let clerk = pair.clerk().await;
     // The server is the primary in its first outage, and the backup in its second.
     for (name, role) in [("first", RoleName::Primary), ("second", RoleName::Backup)] {
@@ -217,11 +232,11 @@ async fn the_unplugged_server_finds_out(options: PairOptions) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn in_a_pair_with_an_isolation_address_the_unplugged_server_does_not_go_on_alone() {
+async fn the_unplugged_server_of_a_pair_does_not_go_on_alone() {
     the_unplugged_server_finds_out(PairOptions::memory()).await;
 }
 
 #[tokio::test]
-async fn a_pair_on_threads_can_have_an_isolation_address_too() {
+async fn a_pair_on_threads_has_an_isolation_address_too() {
     the_unplugged_server_finds_out(PairOptions::threads()).await;
 }

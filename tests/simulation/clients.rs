@@ -36,7 +36,6 @@ pub(crate) async fn run(
     let me = client_host(number);
     while !context.is_over() {
         let builder = context.clerk(&me).hedge_delay(workload.hedge_delay);
-        let was_stale = context.faults().has_stale_server();
         let clerk = match builder.connect().await {
             Ok(clerk) => clerk,
             Err(error) => {
@@ -44,9 +43,6 @@ pub(crate) async fn run(
                 break;
             }
         };
-        // Opening a session is a read, which a server with an old state answers too.
-        let mut workload = workload.clone();
-        workload.may_lose_sessions |= was_stale || context.faults().has_stale_server();
         let recorded = record(&context, number, &clerk);
         let calls = if rng.one_in(3) {
             rng.within(5..40)

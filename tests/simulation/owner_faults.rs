@@ -79,9 +79,7 @@ pub(crate) async fn watch(context: Context, owners: Owners, mut rng: Rng) -> tur
     loop {
         for name in owners.names() {
             let asked = now();
-            let may_be_stale = context.faults().has_stale_server();
             if let Ok(lock) = clerk.show(&name).await
-                && !(may_be_stale || context.faults().has_stale_server())
                 && let Err(wrong) = context.model().inspected(lock, asked)
             {
                 context.report_violation(wrong);

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use lockservice::clerk::{Clerk, RoleName, status};
+use lockservice::clerk::{Clerk, RoleName};
 use lockservice::testkit::invariants::replicas_agree;
 use lockservice::transport::Servers;
 use lockservice::types::ServerId;
@@ -35,7 +35,6 @@ pub(crate) async fn inject(context: &Context, rng: &mut Rng) -> Result {
     let guard = holder.acquire("steady").await?;
     let server = context.any_server(rng);
     let timeout = context.peer_timeout_millis();
-    context.faults().set_stale_server(true);
     context.faults().set_one_way(rng.one_in(2));
     loop {
         let longest = rng.pick(&[2 * timeout, 5 * timeout, 2 * LEASE]);
@@ -46,7 +45,6 @@ pub(crate) async fn inject(context: &Context, rng: &mut Rng) -> Result {
         pass(rng.millis(1..timeout)).await;
     }
     context.wait_whole().await?;
-    context.faults().set_stale_server(false);
     if let Some(reason) = guard.lost().now_or_never() {
         return Err(format!("a holder has lost its lock: {reason}").into());
     }
@@ -60,24 +58,9 @@ async fn unplug(context: &Context, server: ServerId, outage: Duration) {
     let is_mute = context.faults().is_mute(server);
     let state = if is_mute { "mute" } else { "unplugged" };
     context.log(format_args!("{server} is {state}"));
-    let _ = timeout(outage, loses_state(context, server.peer())).await;
+    pass(outage).await;
     context.faults().set_unplugged(None);
     context.log(format_args!("{server} is plugged in"));
-}
-
-/// Waits until `server` has no state. That happens if its peer wins between two outages, and is
-/// then a second failure before the pair is whole: nobody renews a lease until the outage ends.
-async fn loses_state(context: &Context, server: ServerId) {
-    let only = Servers::of([format!("{}:5100", host(server))]).expect("an address");
-    let network = context.network("scheduler");
-    loop {
-        pass(context.peer_timeout()).await;
-        let mut reports = status(&network, &only, context.peer_timeout()).await;
-        let status = reports.remove(0).status;
-        if status.is_ok_and(|it| it.role == RoleName::Starting) {
-            return;
-        }
-    }
 }
 
 fn unplugged(seed: u64) -> RunSpec {
@@ -127,7 +110,7 @@ fn the_late_reply_of_a_server_that_could_not_send_grants_no_held_lock() {
 }
 
 #[test]
-fn a_clerk_that_repeats_a_refused_call_is_served_soon_after_the_failover() {
+fn the_survivor_serves_a_clerk_soon_after_the_failover() {
     for gone in ServerId::BOTH {
         on_engine(Engine::Pair, 0, async move |context, _| {
             let clerk = clerk_of(context, gone.peer()).await?;

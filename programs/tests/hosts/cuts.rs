@@ -2,8 +2,8 @@
 
 use lockservice::types::ServerId;
 
+use crate::clients::clerk_of;
 use crate::lan::{Host, Lan};
-use crate::mute::clerk_of;
 
 /// The host has vanished, and connections to it fail at once: with EACCES, EINVAL, EHOSTUNREACH.
 pub(crate) fn no_route() {

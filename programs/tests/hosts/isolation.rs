@@ -1,4 +1,4 @@
-//! A pair with an isolation address, and with programs on the servers' own hosts.
+//! The isolation address of a pair, and programs on the servers' own hosts.
 
 use std::thread;
 use std::time::Duration;
@@ -8,17 +8,11 @@ use lockservice::types::ServerId;
 use lockservice_test_support::launch::wait_for_log;
 use tokio::time::sleep;
 
-use crate::lan::{Host, Lan, wait};
-use crate::mute::{clerk_of, http_connection, read_status, send, send_acquire};
+use crate::clients::{clerk_of, http_connection, read_status, send, send_acquire};
+use crate::lan::{Host, ISOLATION_ADDRESS, ISOLATION_HOST, Lan, wait};
 use crate::unplugged::{
     LOCKC, LONG_OUTAGE, SHORT_OUTAGE, acquire, hold_on, lockc, printed, release, wait_for_waiters,
 };
-
-/// The third machine, which runs nothing.
-const ROUTER: Host = Host::D;
-
-/// A closed port there.
-const ADDRESS: &str = "10.77.0.4:9";
 
 fn pair(primary: Host) -> Lan {
     let mut lan = Lan::new();
@@ -36,15 +30,7 @@ fn pair(primary: Host) -> Lan {
 
 fn start(lan: &mut Lan, host: Host) {
     let http = format!("--http={}:5190", host.ip());
-    lan.start(
-        host,
-        &[
-            &http,
-            "--admin=127.0.0.1:5180",
-            "--isolation-address",
-            ADDRESS,
-        ],
-    );
+    lan.start(host, &[&http, "--admin=127.0.0.1:5180"]);
 }
 
 fn peer(host: Host) -> Host {
@@ -63,6 +49,67 @@ fn admin(lan: &Lan, host: Host, path: &str) -> String {
     )
 }
 
+/// Follows "Pull a cable" of `docs/pairs.md`, for one server after the other.
+pub(crate) fn pull_a_cable() {
+    const STATES: [&str; 3] = ["server is cut off", "serves alone", "the pair is whole"];
+    let lan = pair(Host::A);
+    let worker = hold_on(&lan, Host::C, "contended");
+    for (primary, survivor) in [(Host::A, ServerId::B), (Host::B, ServerId::A)] {
+        let last_state = || {
+            let log = lan.server(primary).log();
+            STATES.into_iter().max_by_key(|it| log.rfind(it))
+        };
+        lan.set_carrier(primary, false);
+        lan.wait_alone(survivor);
+        wait("the status shows the failover", || {
+            let status = printed(lockc(&lan, "status"));
+            let parts = ["primary (alone)", "is unreachable", "The pair is NOT whole"];
+            parts.iter().all(|it| status.contains(it))
+        });
+        wait("the state changes", || last_state() != Some(STATES[2]));
+        let_pass(&lan, SHORT_OUTAGE);
+        assert_eq!(last_state(), Some(STATES[0]));
+        lan.set_carrier(primary, true);
+        lan.wait_whole();
+        let returned = lan.status(survivor.peer()).map(|it| it.role);
+        assert_eq!(returned, Some(RoleName::Backup));
+    }
+    release(worker);
+}
+
+/// The control: `off` assumes that the network never fails.
+pub(crate) fn off_and_a_pulled_cable() {
+    let mut lan = Lan::new();
+    lan.start_pair(&["--isolation-address=off"]);
+    lan.set_carrier(Host::A, false);
+    for host in [Host::A, Host::B] {
+        let locked = lan.visit(host, async || clerk_of(host).await.lock("x").await);
+        assert_eq!(locked, Ok(true), "at {host:?}");
+    }
+    lan.set_carrier(Host::A, true);
+    lan.wait_whole();
+}
+
+pub(crate) fn off_and_failed_servers() {
+    let options = ["--isolation-address=off"];
+    let mut lan = Lan::new();
+    lan.start_pair(&options);
+    let worker = hold_on(&lan, Host::C, "contended");
+    lan.server(Host::A).stop();
+    lan.wait_alone(ServerId::B);
+    lan.server(Host::A).wake();
+    lan.wait_whole();
+    lan.kill(Host::B);
+    lan.wait_alone(ServerId::A);
+    lan.start(Host::B, &options);
+    lan.wait_whole();
+    lan.detach(Host::A);
+    lan.kill(Host::A);
+    lan.wait_alone(ServerId::B);
+    assert_eq!(printed(lockc(&lan, "lock flag")), "true\n");
+    release(worker);
+}
+
 pub(crate) fn standby_on_the_first_host() {
     standby_stays_idle(Host::A, |lan, is_up| lan.set_carrier(Host::A, is_up));
 }
@@ -73,7 +120,7 @@ pub(crate) fn standby_on_the_second_host() {
 
 pub(crate) fn standby_on_a_mute_host() {
     standby_stays_idle(Host::A, |lan, is_up| {
-        for host in [Host::B, Host::C, ROUTER] {
+        for host in [Host::B, Host::C, ISOLATION_HOST] {
             lan.filter(host, if is_up { "" } else { "ip saddr 10.77.0.1 drop" });
         }
     });
@@ -124,7 +171,7 @@ pub(crate) fn brief_outages() {
     }
 }
 
-/// No request reaches the survivor during the failover, and none comes on a new connection.
+/// The survivor serves a waiter and a connection that are older than the outage.
 pub(crate) fn survivor() {
     for dead in [Host::A, Host::B] {
         let lan = pair(Host::A);
@@ -151,7 +198,7 @@ pub(crate) fn survivor() {
 
 pub(crate) fn without_the_address() {
     let mut lan = pair(Host::A);
-    lan.detach(ROUTER);
+    lan.detach(ISOLATION_HOST);
     lan.server(Host::A).stop();
     lan.wait_alone(ServerId::B);
     lan.server(Host::A).wake();
@@ -163,7 +210,7 @@ pub(crate) fn without_the_address() {
 pub(crate) fn all_away() {
     let lan = pair(Host::A);
     assert_eq!(printed(lockc(&lan, "lock flag")), "true\n");
-    lan.detach(ROUTER);
+    lan.detach(ISOLATION_HOST);
     lan.detach(Host::A);
     lan.visit(Host::C, async || {
         wait_for_log(lan.server(Host::B), "this server is cut off").await;
@@ -179,7 +226,7 @@ pub(crate) fn all_away() {
     assert!(status.contains("B is cut off"), "{status}");
     assert!(status.contains("does NOT serve"), "{status}");
 
-    lan.attach(ROUTER);
+    lan.attach(ISOLATION_HOST);
     lan.wait_alone(ServerId::B);
     assert_eq!(printed(lockc(&lan, "lock flag")), "false\n");
 }
@@ -187,7 +234,7 @@ pub(crate) fn all_away() {
 /// The backup retires. The primary cannot, because its backup does not acknowledge a call.
 pub(crate) fn stopped_while_cut_off() {
     let lan = pair(Host::A);
-    lan.detach(ROUTER);
+    lan.detach(ISOLATION_HOST);
     lan.visit(Host::C, async || {
         let clerk = clerk_of(Host::A).await;
         assert_eq!(clerk.lock("held").await, Ok(true));
@@ -211,16 +258,17 @@ pub(crate) fn stopped_while_cut_off() {
 
 pub(crate) fn silent_address() {
     let mut lan = Lan::new();
-    lan.filter(ROUTER, "ip saddr 10.77.0.2 drop");
+    lan.filter(ISOLATION_HOST, "ip saddr 10.77.0.2 drop");
     start(&mut lan, Host::A);
     start(&mut lan, Host::B);
     lan.wait_whole();
-    let warning = format!("the isolation address {ADDRESS} does not answer");
+    let warning = format!("the isolation address {ISOLATION_ADDRESS} does not answer");
     lan.visit(Host::C, async || {
         wait_for_log(lan.server(Host::B), &warning).await;
     });
     for (host, value) in [(Host::A, 1), (Host::B, 0)] {
-        let sample = format!("lockd_isolation_address_up{{address=\"{ADDRESS}\"}} {value}");
+        let sample =
+            format!("lockd_isolation_address_up{{address=\"{ISOLATION_ADDRESS}\"}} {value}");
         wait(&sample, || admin(&lan, host, "metrics").contains(&sample));
     }
     let status = printed(lockc(&lan, "status"));
@@ -257,9 +305,9 @@ fn resolve_to_b(query: &[u8]) -> Vec<u8> {
 pub(crate) fn slow_alias() {
     let mut lan = Lan::new();
     lan.ask_silent_name_server(Host::A, 1);
-    lan.add_name_server(Host::A, ROUTER);
-    let socket = lan.visit(ROUTER, async || {
-        std::net::UdpSocket::bind((ROUTER.ip(), 53))
+    lan.add_name_server(Host::A, ISOLATION_HOST);
+    let socket = lan.visit(ISOLATION_HOST, async || {
+        std::net::UdpSocket::bind((ISOLATION_HOST.ip(), 53))
     });
     let socket = socket.expect("a free port");
     socket.set_nonblocking(true).expect("it is open");
@@ -283,7 +331,10 @@ pub(crate) fn check() {
         "10.77.0.1 a\n10.77.0.2 b alias\n10.77.0.4 router\n",
     );
     lan.on(Host::A, "ip", &["addr", "add", "10.77.0.11", "dev", "eth0"]);
-    lan.filter(ROUTER, "tcp dport 7 reject with icmp port-unreachable");
+    lan.filter(
+        ISOLATION_HOST,
+        "tcp dport 7 reject with icmp port-unreachable",
+    );
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("lockd.toml");
     std::fs::write(&file, r#"isolation-address = ["c:9", "router:9"]"#).expect("written");

@@ -25,6 +25,12 @@ pub(crate) const LONG: Duration = Duration::from_secs(90);
 /// The `--peer-timeout` of the servers.
 pub(crate) const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The third machine, whose closed port the servers dial to find out whether they are cut off.
+pub(crate) const ISOLATION_HOST: Host = Host::D;
+
+/// That port.
+pub(crate) const ISOLATION_ADDRESS: &str = "10.77.0.4:9";
+
 /// When its input ends, kills what runs in the given namespaces, and removes them.
 const JANITOR: &str = r#"
 trap '' HUP INT TERM
@@ -298,7 +304,8 @@ impl Lan {
         command.args(args).spawn().expect("it runs")
     }
 
-    /// Starts a server; the two know each other by name.
+    /// Starts a server; the two know each other by name. It has [`ISOLATION_ADDRESS`], unless
+    /// `more` sets that option.
     pub(crate) fn start(&mut self, host: Host, more: &[&str]) {
         let place = if host == Host::A { "primary" } else { "backup" };
         let peer_timeout = format!("{}s", PEER_TIMEOUT.as_secs());
@@ -314,7 +321,11 @@ impl Lan {
             "--tls",
             tls,
         ];
-        self.launch(host, Launch::lockd(args).args(more));
+        let mut lockd = Launch::lockd(args).args(more);
+        if !more.iter().any(|it| it.starts_with("--isolation-address")) {
+            lockd = lockd.args(["--isolation-address", ISOLATION_ADDRESS]);
+        }
+        self.launch(host, lockd);
     }
 
     /// Starts a server with any command line.

@@ -10,8 +10,8 @@ use lockservice::testkit::wait_until;
 use lockservice_test_support::launch::Launch;
 
 use crate::certificates::Certificates;
+use crate::clients::clerk_of;
 use crate::lan::{Host, LONG, Lan, PEER_TIMEOUT, wait};
-use crate::mute::clerk_of;
 use crate::unplugged::{LOCKC, printed};
 
 const CALLS: usize = 96;
@@ -80,14 +80,9 @@ pub(crate) fn relayed() {
 /// The handshake of each probe, stream and relay connection needs large packets too.
 pub(crate) fn certificates() {
     let certificates = Certificates::new();
-    let options = [
-        &certificates.options()[..],
-        &["--isolation-address=10.77.0.4:9"],
-    ]
-    .concat();
     for receivers in [&[Host::A, Host::B][..], &[Host::B]] {
         let mut lan = Lan::new();
-        lan.start_pair(&options);
+        lan.start_pair(&certificates.options());
         for host in receivers {
             lan.filter(*host, "ip saddr != 10.77.0.3 ip length > 1400 counter drop");
         }

@@ -4,6 +4,7 @@
 //! says so and counts as ignored. The tests that need `haproxy` too run only with `--ignored`.
 
 mod certificates;
+mod clients;
 mod containers;
 mod cuts;
 mod haproxy;
@@ -29,7 +30,7 @@ const AT_ONCE: usize = 10;
 /// The name of a test, and its function.
 type Scenario = (&'static str, fn());
 
-const SCENARIOS: [Scenario; 56] = [
+const SCENARIOS: [Scenario; 54] = [
     (
         "a_restart_of_both_servers_keeps_the_records_of_jobs",
         routine::both_restart,
@@ -51,25 +52,34 @@ const SCENARIOS: [Scenario; 56] = [
         routine::prohibited_port,
     ),
     (
-        "with_an_isolation_address_a_standby_on_the_unplugged_first_host_waits",
+        "the_manuals_test_of_a_pulled_cable_passes_for_both_servers",
+        isolation::pull_a_cable,
+    ),
+    (
+        "with_the_isolation_address_off_a_pulled_cable_grants_a_lock_twice",
+        isolation::off_and_a_pulled_cable,
+    ),
+    (
+        "with_the_isolation_address_off_a_hang_a_crash_and_a_dead_host_lose_no_lock",
+        isolation::off_and_failed_servers,
+    ),
+    (
+        "a_standby_on_the_unplugged_first_host_waits",
         isolation::standby_on_the_first_host,
     ),
     (
-        "with_an_isolation_address_a_standby_on_the_unplugged_second_host_waits",
+        "a_standby_on_the_unplugged_second_host_waits",
         isolation::standby_on_the_second_host,
     ),
     (
-        "with_an_isolation_address_a_standby_on_a_host_that_cannot_send_waits",
+        "a_standby_on_a_host_that_cannot_send_waits",
         isolation::standby_on_a_mute_host,
     ),
     (
-        "with_an_isolation_address_a_brief_outage_grants_no_lock_twice",
+        "a_brief_outage_grants_no_lock_twice",
         isolation::brief_outages,
     ),
-    (
-        "with_an_isolation_address_a_survivor_refuses_nobody",
-        isolation::survivor,
-    ),
+    ("a_survivor_refuses_nobody", isolation::survivor),
     (
         "a_hang_and_a_crash_fail_over_while_the_isolation_address_is_away",
         isolation::without_the_address,
@@ -211,27 +221,7 @@ const SCENARIOS: [Scenario; 56] = [
         mute::backup,
     ),
     (
-        "an_unplugged_server_grants_no_held_lock_to_a_pipelined_request",
-        mute::pipelined,
-    ),
-    (
-        "an_unplugged_server_grants_no_held_lock_to_a_connection_from_its_backlog",
-        mute::backlog,
-    ),
-    (
-        "a_survivor_serves_a_pipelined_request_on_a_new_connection",
-        mute::pipelined_at_the_survivor,
-    ),
-    (
-        "a_survivor_serves_the_connections_that_are_older_than_the_outage",
-        mute::survivor,
-    ),
-    (
-        "a_survivor_serves_an_http_client_that_has_paused_for_30_seconds",
-        mute::dormant,
-    ),
-    (
-        "the_python_example_repeats_a_refused_wait_at_the_survivor",
+        "the_python_example_gets_its_lock_from_the_survivor",
         unplugged::python_example,
     ),
     (

@@ -106,7 +106,7 @@ pub(crate) fn loopback() {
     let lan = Lan::new();
     lan.set_names(Host::A, "127.0.1.1 a\n10.77.0.2 b\n");
     for command in ["primary", "check primary"] {
-        let options = "--servers a:5100,b:5100 --tls off";
+        let options = "--servers a:5100,b:5100 --tls off --isolation-address 10.77.0.4:9";
         let script = format!("timeout 30 \"$0\" {command} {options} 2>&1; test $? = 2");
         let told = lan.on(Host::A, "sh", &["-c", &script, env!("CARGO_BIN_EXE_lockd")]);
         assert!(told.contains("a:5100 means 127.0.1.1"), "{told}");

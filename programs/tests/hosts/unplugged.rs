@@ -15,10 +15,10 @@ pub(crate) const LOCKC: &str = env!("CARGO_BIN_EXE_lockc");
 /// The lease of a holder. It outlasts a failover on a busy machine.
 const LEASE: Duration = Duration::from_secs(6);
 
-/// An outage in which both servers go on alone.
+/// An outage that outlasts a failover.
 pub(crate) const SHORT_OUTAGE: Duration = PEER_TIMEOUT.saturating_mul(3);
 
-/// An outage in which every lease also ends at the unplugged server.
+/// An outage that also outlasts every lease.
 pub(crate) const LONG_OUTAGE: Duration = SHORT_OUTAGE.saturating_add(LEASE);
 
 /// One round of a monitor, which reads with the `lockc` in `$0` from the host in `$1`.
@@ -138,7 +138,7 @@ fn grants_only_at_the_survivor(unplugged: Host, survivor: Host) {
     assert_eq!(printed(served), "200");
 }
 
-/// The holder is dead, so no request tells the survivor that it is heard before it ends the wait.
+/// The holder and the backup are lost at once, and the waiter reaches only the primary.
 pub(crate) fn python_example() {
     const EXAMPLES: &str = concat!(
         "PYTHONPATH=",
@@ -171,18 +171,14 @@ fn start(lan: &mut Lan, host: Host) {
     lan.start(host, &["--http", &format!("{}:5190", host.ip())]);
 }
 
-/// Does `work` during an outage of `host`, on which a monitor then reads until the outage ends.
+/// Does `work` during an outage of `host`, on which a monitor then asks until the outage ends.
 fn while_unplugged(lan: &Lan, host: Host, outage: Duration, work: impl FnOnce()) {
-    // The monitor looks for a lock without a lease, as the others may expire during `work`.
-    assert_eq!(printed(lockc(lan, "lock standing")), "true\n");
     lan.detach(host);
     let end = Instant::now() + outage;
     work();
-    let mut has_read = false;
-    wait("a monitor has read, and the outage is over", || {
-        let read = lan.on(host, "sh", &["-c", MONITOR, LOCKC, host.ip()]);
-        has_read |= read.contains("standing");
-        has_read && Instant::now() >= end
+    wait("the outage is over", || {
+        lan.on(host, "sh", &["-c", MONITOR, LOCKC, host.ip()]);
+        Instant::now() >= end
     });
     lan.attach(host);
 }

@@ -21,7 +21,7 @@ use tokio::time::sleep;
 use self::hosts::{Fleet, HostProgram};
 use self::limit::Spares;
 use crate::calls::Bystander;
-use crate::deployment::{Fault, Plan};
+use crate::deployment::{Engine, Fault, Plan};
 use crate::process::{CpuMeter, pin, resident_bytes, this_program};
 use crate::{Common, name, wait_for};
 
@@ -149,6 +149,10 @@ pub(crate) async fn measure(common: &Common, options: &Options) {
     let (holders, lease) = common.scale((10_000, lease), (24, LEASE / 2));
     for &engine in &common.engine {
         let mut plan = Plan::new(engine);
+        if engine == Engine::Pair {
+            let address = network::ISOLATION_ADDRESS;
+            plan.options.push(format!("--isolation-address={address}"));
+        }
         if let Some(limit) = &options.drain_timeout {
             plan.options.push(format!("--drain-timeout={limit}"));
         }

@@ -14,3 +14,4 @@ mod scenarios;
 mod stopping;
 #[cfg(target_os = "linux")]
 mod syncs;
+mod unplug;

@@ -3,5 +3,6 @@
 mod check;
 mod file;
 mod input;
+mod isolation;
 mod place;
 mod reload;

@@ -180,11 +180,10 @@ pub(super) fn answers(world: &World, server: ServerId, cores: &Cores) -> Outcome
 pub(super) fn check(world: &World, scope: &Scope, cores: &Cores) -> Outcome {
     let core_of = |server: ServerId| Some(cores.core(world.host(server).core?));
     let role = |server| Some(cores.status(world.host(server).core?).role);
-    // Without an isolation address, both may be standalone after an outage, but only one may serve.
-    let may_be_idle = scope.unplugging.is_some() && !scope.has_isolation_address;
+    // If both servers may be standalone after an outage, only one may serve.
     let is_idle = |server| {
         let served = core_of(server).and_then(|core| core.peer_info().served);
-        may_be_idle && served.is_some_and(|it| it.requests == 0)
+        scope.may_split() && served.is_some_and(|it| it.requests == 0)
     };
     let answers = |server| role(server) == Some(RoleName::Standalone) && !is_idle(server);
     if answers(A) && answers(B) {

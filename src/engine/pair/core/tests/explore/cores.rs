@@ -12,6 +12,7 @@ use foldhash::quality::FixedState;
 use super::names::InUse;
 use super::network::PeerRequest;
 use crate::config::{Limits, Timing};
+use crate::engine::pair::core::primary::ReplicationMode;
 use crate::engine::pair::core::{
     Core, DIAL_ROUNDS, Effect, Event, FrameNumber, InStream, Input, Now, ProbeId, Reply, Role,
     Settings,
@@ -379,6 +380,8 @@ pub(super) trait Inspect {
     fn is_retired(&self) -> bool;
     /// Whether a frame with a payload is in flight.
     fn has_payload_under_way(&self) -> bool;
+    /// Whether an answer waits for the backup.
+    fn holds_answers(&self) -> bool;
     fn is_probing(&self) -> bool;
     fn is_primary(&self) -> bool;
     /// Whether it is a primary where the lease of this session may end.
@@ -404,6 +407,13 @@ impl Inspect for Servant {
         };
         let mut queue = primary.queue().into_iter();
         queue.any(|queue| queue.overdue_at(Duration::ZERO).is_some())
+    }
+
+    fn holds_answers(&self) -> bool {
+        let Role::Primary(primary) = &self.role else {
+            return false;
+        };
+        matches!(&primary.mode, ReplicationMode::Replicated { waiting, .. } if !waiting.is_empty())
     }
 
     fn is_primary(&self) -> bool {

@@ -45,6 +45,9 @@ pub(super) struct Scope {
     pub(super) ending: &'static [ServerId],
     /// The server whose network may go away.
     pub(super) unplugging: Option<ServerId>,
+    /// Whether that server still reaches the isolation address then, and only loses its peer and
+    /// the clients.
+    pub(super) is_partition: bool,
     /// Whether both servers have an isolation address.
     pub(super) has_isolation_address: bool,
     /// The servers that clients ask.
@@ -63,6 +66,12 @@ pub(super) struct Scope {
 impl Scope {
     pub(super) fn steps(&self) -> Vec<Vec<Step>> {
         self.clients.iter().map(|steps| steps.to_vec()).collect()
+    }
+
+    /// Whether an outage can make both servers continue alone, so that rule M13 has to decide. That
+    /// rule keeps everything that was acknowledged only if clients use one side.
+    pub(super) const fn may_split(&self) -> bool {
+        self.unplugging.is_some() && (self.is_partition || !self.has_isolation_address)
     }
 }
 
@@ -91,6 +100,7 @@ const QUIET: Scope = Scope {
     stopping: &[A, B],
     ending: &[A, B],
     unplugging: None,
+    is_partition: false,
     has_isolation_address: false,
     asked: &[A, B],
     hears_all: false,
@@ -171,6 +181,16 @@ const fn unplugged(server: ServerId, times: u8) -> Scope {
     }
 }
 
+/// A partition separates A from B and the clients, `times` times. Both reach the isolation address.
+const fn partitioned(times: u8) -> Scope {
+    Scope {
+        is_partition: true,
+        has_isolation_address: true,
+        asked: &[B],
+        ..unplugged(A, times)
+    }
+}
+
 pub(super) const SCOPES: &[Scope] = &[
     // These scopes have one client, and one kind of fault.
     Scope {
@@ -228,6 +248,13 @@ pub(super) const SCOPES: &[Scope] = &[
         stopping: &[B],
         asked: &[A],
         ..QUIET
+    },
+    Scope {
+        name: "stop-isolation",
+        level: Level::All,
+        has_isolation_address: true,
+        before: 1,
+        ..A_STOPS
     },
     Scope {
         name: "close-session",
@@ -344,12 +371,15 @@ pub(super) const SCOPES: &[Scope] = &[
         asked: &[A],
         ..QUIET
     },
-    // In these scopes, a server's network goes away and comes back.
+    // In these scopes, both servers may continue alone, and clients use only one of them (M13).
     Scope {
-        name: "unplug-primary",
+        name: "partition",
         level: Level::All,
-        asked: &[B],
-        ..unplugged(A, 1)
+        ..partitioned(1)
+    },
+    Scope {
+        name: "partition-twice",
+        ..partitioned(2)
     },
     Scope {
         name: "unplug-backup",
@@ -358,21 +388,11 @@ pub(super) const SCOPES: &[Scope] = &[
         ..unplugged(B, 1)
     },
     Scope {
-        name: "unplug-any",
-        level: Level::Patch(300_000),
-        ..unplugged(A, 1)
-    },
-    Scope {
         name: "unplug-owned",
         clients: &[&[Session, Acquire(0), Poll]],
         before: 2,
         asked: &[A],
         ..unplugged(B, 1)
-    },
-    Scope {
-        name: "unplug-twice",
-        asked: &[B],
-        ..unplugged(A, 2)
     },
     Scope {
         name: "unplug-end",

@@ -104,7 +104,7 @@ impl World {
                 self.budget.unplugs -= 1;
                 self.unplugged = Some(server);
             }
-            Action::Plug => self.plug(),
+            Action::Plug => self.plug(context.cores),
             Action::Lapse(client, server) => {
                 let session = self.clients[usize::from(client)].session;
                 let drive = Drive::LeaseEnds(session.unwrap_or_default());
@@ -133,13 +133,23 @@ impl World {
     }
 
     /// Ends an outage. Abandoned streams and probes are lost, which keeps the scopes small; those
-    /// with pauses deliver them late.
-    fn plug(&mut self) {
+    /// with pauses deliver them late. So are abandoned relays, or clients would use both sides.
+    fn plug(&mut self, cores: &Cores) {
         self.unplugged = None;
         let abandoned = self.conns.iter_mut().filter(|conn| conn.forth.ended);
         abandoned.for_each(Conn::reset);
         self.flights
             .retain(|it| !matches!(it.message, Message::Probe { awaited: false, .. }));
+        self.flights.retain(|flight| match flight.message {
+            Message::Relay {
+                who: Caller::Relay(who),
+                ..
+            } => self.hosts[who.at.index()].core.is_some_and(|core| {
+                let mut callers = cores.core(core).relays.callers();
+                callers.any(|(_, caller)| *caller == Caller::Client(who))
+            }),
+            _ => true,
+        });
     }
 
     pub(super) fn fail(&mut self) {
