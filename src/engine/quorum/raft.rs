@@ -16,6 +16,7 @@ mod network;
 mod read_ahead;
 mod runtime;
 mod sent_snapshots;
+mod settling;
 mod state_machine;
 mod stored;
 #[cfg(test)]

@@ -14,6 +14,15 @@ use super::{Consensus, Stopped};
 use crate::administration::MemberInfo;
 use crate::types::{MemberId, Term};
 
+/// Why a member should not lead.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Handicap {
+    #[error("the disk has stalled")]
+    Stalled,
+    #[error("a majority cannot connect to this member; check firewalls and --advertise")]
+    Unreachable,
+}
+
 impl Consensus {
     /// Begins a handover to `to`, if this member leads.
     pub(in crate::engine::quorum) async fn hand_over(&self, to: MemberId) -> Result<(), Stopped> {
@@ -44,12 +53,12 @@ impl Consensus {
     }
 
     /// Why this member should not lead.
-    pub(super) fn handicap(&self) -> Option<&'static str> {
+    pub(super) fn handicap(&self) -> Option<Handicap> {
         if self.is_stalled() {
-            return Some("the disk has stalled");
+            return Some(Handicap::Stalled);
         }
         self.is_unreachable_for_majority()
-            .then_some("a majority cannot connect to this member; check firewalls and --advertise")
+            .then_some(Handicap::Unreachable)
     }
 
     fn is_one_way(&self, member: MemberId) -> bool {
