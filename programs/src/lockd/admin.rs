@@ -28,7 +28,8 @@ pub(super) struct AdminOptions {
     /// Serve health checks, metrics and a status page over HTTP at this address
     ///
     /// For example 127.0.0.1:5180, or unix:PATH. A non-loopback address requires TLS, and an
-    /// administrator's client certificate for all but /livez and /readyz.
+    /// administrator's client certificate for all but /livez and /readyz. For /metrics,
+    /// `metrics = true` in the access policy suffices.
     #[arg(
         long = "admin",
         value_name = "ADDR",

@@ -1,14 +1,24 @@
-//! Reads the certificates and the access policy again when they change: on SIGHUP, and every 10 s.
+//! Reads the files of a running server again.
+//!
+//! SIGHUP and `lockd reload` read all files. The certificates and the access policy are also read
+//! every 10 s. One task does all of that, so a reply to `lockd reload` describes a reload that began
+//! after the request.
 
-use std::future::pending;
+pub(super) mod socket;
+
+use std::path::PathBuf;
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::spawn_blocking;
 use tokio::time::interval;
 
+use self::socket::ReloadSocket;
 use super::access::AccessFile;
+use super::args::Cli;
+use super::config::Running;
 use crate::access::PolicyFileError;
 use lockservice::metrics::Counters;
 use lockservice::server::{AUDIT, Trust};
@@ -24,7 +34,7 @@ const WARNINGS: [(Duration, &str); 3] = [
     (Duration::from_hours(21 * 24), "expires within 21 days"),
 ];
 
-/// What a refused reload means. Nothing else tells it, as `systemctl reload` succeeds.
+/// What a refused reload means.
 pub(super) const NEXT_START: &str = "until that is corrected, the next start will fail";
 
 /// Counts how often the files of this process were read again, by the result.
@@ -48,7 +58,7 @@ enum ReloadError {
 }
 
 /// Catches SIGHUP. Before this call, the signal ends the process.
-pub(super) fn hang_ups() -> Option<Signal> {
+fn hang_ups() -> Option<Signal> {
     let caught = signal(SignalKind::hangup());
     let caught = caught.inspect_err(|error| tracing::error!("cannot catch SIGHUP: {error}"));
     caught.ok()
@@ -70,68 +80,16 @@ impl TrustFiles {
         soon.map(|(_, text)| *text)
     }
 
-    /// Keeps the servers up to date with the files, for as long as it is polled. SIGHUP is caught
-    /// from the call on.
-    pub(super) fn keep_current(&self) -> impl Future<Output = ()> {
-        let is_used = self.tls.is_some() || self.access.is_some();
-        self.reload_on(is_used.then(hang_ups).flatten())
+    const fn is_empty(&self) -> bool {
+        self.tls.is_none() && self.access.is_none()
     }
 
-    async fn reload_on(&self, hang_ups: Option<Signal>) {
-        let Some(mut hang_ups) = hang_ups else {
-            return pending().await;
-        };
-        let mut looks = interval(LOOK);
-        let mut refused = None;
-        let mut warned = None;
-        loop {
-            let is_signalled = tokio::select! {
-                _ = looks.tick() => false,
-                _ = hang_ups.recv() => true,
-            };
-            let files = self.clone();
-            // The files are read on a blocking thread, so that a hung disk does not stall the
-            // server.
-            let reloading = spawn_blocking(move || files.reload());
-            match reloading.await.expect("it does not panic") {
-                Ok(has_changed) => {
-                    refused = None;
-                    if has_changed {
-                        warned = None;
-                        RELOADS.add("applied");
-                        tracing::info!(
-                            target: AUDIT,
-                            "the certificates or the access policy have changed"
-                        );
-                    }
-                }
-                Err(error) => {
-                    RELOADS.add("refused");
-                    let error = error.to_string();
-                    if is_signalled || refused.as_ref() != Some(&error) {
-                        tracing::error!(
-                            target: AUDIT,
-                            "the certificates and the access policy stay as they were: {error} \
-                             ({NEXT_START})"
-                        );
-                        refused = Some(error);
-                    }
-                }
-            }
-            if is_signalled {
-                tracing::info!("SIGHUP: the files for TLS and access were read again");
-            }
-            let soon = self.expiry();
-            if let Some(text) = soon.filter(|_| soon != warned) {
-                tracing::warn!("a certificate in this server's chain {text}: replace it");
-            }
-            warned = soon;
+    /// Reads all files again, from now on with `crl` if there is one. Returns whether their
+    /// contents have changed. If one file cannot be used, nothing is applied.
+    fn reload(&self, crl: Option<PathBuf>) -> Result<bool, ReloadError> {
+        if let Some((tls, crl)) = self.tls.as_ref().zip(crl) {
+            tls.set_crl(&crl);
         }
-    }
-
-    /// Reads all files again. Returns whether their contents have changed. If one file cannot be
-    /// used, nothing is applied.
-    fn reload(&self) -> Result<bool, ReloadError> {
         let access = self.access.as_ref();
         let policy = access.map(AccessFile::read).transpose()?;
         let mut has_changed = self.tls.as_ref().map_or(Ok(false), Tls::reload)?;
@@ -139,5 +97,103 @@ impl TrustFiles {
             has_changed |= file.access.replace(policy);
         }
         Ok(has_changed)
+    }
+}
+
+/// Keeps the servers up to date with their files.
+pub(super) struct Reloader<'a> {
+    config: Option<Running<'a>>,
+    trust: &'a TrustFiles,
+    hang_ups: Option<Signal>,
+    /// Why the certificates and the policy were refused the last time, if they were.
+    refused: Option<String>,
+    /// What was last said about the expiry of the certificate.
+    warned: Option<&'static str>,
+}
+
+impl<'a> Reloader<'a> {
+    /// Catches SIGHUP from now on.
+    pub(super) fn new(cli: &'a Cli, trust: &'a TrustFiles) -> Self {
+        // A server catches SIGHUP even without files, so that the signal does not kill it.
+        // `lockd dev` then exits with its terminal.
+        let is_caught = !cli.is_dev() || !trust.is_empty();
+        Self {
+            config: Running::new(cli, trust.tls.is_some()),
+            trust,
+            hang_ups: is_caught.then(hang_ups).flatten(),
+            refused: None,
+            warned: None,
+        }
+    }
+
+    /// Reloads for as long as it is polled.
+    pub(super) async fn run(mut self, mut socket: Option<ReloadSocket>) {
+        let mut looks = interval(LOOK);
+        loop {
+            let hang_up = OptionFuture::from(self.hang_ups.as_mut().map(Signal::recv));
+            let request = OptionFuture::from(socket.as_mut().map(ReloadSocket::accept));
+            tokio::select! {
+                _ = looks.tick() => self.reload_trust(None).await,
+                Some(Some(())) = hang_up => drop(self.reload_all("SIGHUP").await),
+                Some(request) = request => {
+                    request.reply(&self.reload_all("`lockd reload`").await).await;
+                }
+            }
+        }
+    }
+
+    /// Reads all files again. Returns why something that they say is not in effect.
+    async fn reload_all(&mut self, cause: &str) -> Vec<String> {
+        let mut problems = Vec::new();
+        if let Some(config) = &mut self.config {
+            problems.extend(config.reload().await);
+        }
+        // Whoever has asked is told of a refusal again.
+        self.refused = None;
+        let crl = self.config.as_ref().and_then(Running::crl);
+        self.reload_trust(crl).await;
+        if !self.trust.is_empty() {
+            tracing::info!("{cause}: the files for TLS and access were read again");
+        }
+        problems.extend(self.refused.clone());
+        problems
+    }
+
+    async fn reload_trust(&mut self, crl: Option<PathBuf>) {
+        if self.trust.is_empty() {
+            return;
+        }
+        let files = self.trust.clone();
+        // The files are read on a blocking thread, so that a hung disk does not stall the server.
+        let reloading = spawn_blocking(move || files.reload(crl));
+        match reloading.await.expect("it does not panic") {
+            Ok(has_changed) => self.note_success(has_changed),
+            Err(error) => self.note_refusal(&error),
+        }
+        let soon = self.trust.expiry();
+        if let Some(text) = soon.filter(|_| soon != self.warned) {
+            tracing::warn!("a certificate in this server's chain {text}: replace it");
+        }
+        self.warned = soon;
+    }
+
+    fn note_success(&mut self, has_changed: bool) {
+        self.refused = None;
+        if has_changed {
+            self.warned = None;
+            RELOADS.add("applied");
+            tracing::info!(target: AUDIT, "the certificates or the access policy have changed");
+        }
+    }
+
+    fn note_refusal(&mut self, error: &ReloadError) {
+        RELOADS.add("refused");
+        let problem = format!(
+            "the certificates and the access policy stay as they were: {error} ({NEXT_START})"
+        );
+        if self.refused.as_ref() != Some(&problem) {
+            tracing::error!(target: AUDIT, "{problem}");
+            self.refused = Some(problem);
+        }
     }
 }

@@ -226,7 +226,7 @@ impl ClusterStatus {
             errors: errors.cloned().collect(),
             followers: leader.map(|it| it.peers.clone()).unwrap_or_default(),
         };
-        status.reason = (!status.whole).then(|| status.verdict());
+        status.reason = (!status.whole).then(|| status.why_not_whole());
         status
     }
 

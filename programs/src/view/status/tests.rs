@@ -376,11 +376,28 @@ fn a_missing_link_is_named_with_both_ends() {
     assert!(ClusterStatus::new(&cluster(3, &[])).is_whole());
     assert_eq!(
         problems(&cluster(3, &[(2, 3)])),
-        ["B cannot connect to C: from there, it is unreachable: \\u{1b}"]
+        ["B cannot connect to C: \\u{1b}"]
     );
     assert_eq!(
         problems(&cluster(5, &[(2, 5)])[..3]),
-        ["B cannot connect to 00000005 at member-5:5100: from there, it is unreachable: \\u{1b}"]
+        ["B cannot connect to 00000005 at member-5:5100: \\u{1b}"]
+    );
+}
+
+#[test]
+fn the_reason_names_a_missing_link_and_its_cause_once() {
+    let mut reports = cluster(3, &[(2, 3)]);
+    let peers = &mut reports[1].status.as_mut().expect("a status").peers;
+    for peer in peers.iter_mut().filter(|it| !it.is_reachable) {
+        peer.problem = Some("is unreachable: unreachable: timed out".to_owned());
+    }
+    let reason = ClusterStatus::new(&reports)
+        .reason
+        .expect("it is not whole");
+    assert!(reason.starts_with("The cluster is NOT whole"), "{reason}");
+    assert!(
+        reason.ends_with(". B cannot connect to C: timed out."),
+        "{reason}"
     );
 }
 

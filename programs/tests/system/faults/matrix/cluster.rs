@@ -156,7 +156,7 @@ rows! {
         "a follower cannot connect to another", ClusterWithProxies,
         async |site| site.path_between(Follower, Third).cut(),
         Told {
-            details: &[" cannot connect to ", "from there, it is unreachable"],
+            details: &[" cannot connect to "],
             blamed: &[],
             alerts: &["LockdNotWhole {F} to {T}"],
             logs: &[(Follower, "WARN* at {T} is unreachable")],
