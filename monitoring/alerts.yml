@@ -13,6 +13,17 @@ groups:
             Start the server again. Until then, the next failure can stop the service, and cost a
             pair its locks.
 
+      # Without a target there is no `up`, and so no other alert: all pods are gone or pending.
+      - alert: LockdAbsent
+        expr: absent(up{job="lockd"})
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: Prometheus has no target in the job lockd
+          description: >-
+            Either no server exists, or Prometheus does not find them. Check the pods, and the name
+            of the job.
+
       # A leader or primary is not in sync while another server is missing: name that one instead.
       # A missing link counts only if both of its ends are in sync, so that a member that is dead
       # or cut off raises one alert.

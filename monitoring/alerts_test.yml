@@ -88,6 +88,22 @@ tests:
           - { labels: '{alertname="LockdDiskStalled"}', value: 1 }
           - { labels: '{alertname="LockdTimingTooTight"}', value: 1 }
 
+  - name: all pods are gone
+    interval: 1m
+    input_series:
+      - { series: 'up{job="lockd", instance="a"}', values: "1 1 stale" }
+    alert_rule_test:
+      - { alertname: LockdAbsent, eval_time: 2m, exp_alerts: [] }
+      - alertname: LockdAbsent
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: lockd }
+            exp_annotations:
+              summary: Prometheus has no target in the job lockd
+              description: >-
+                Either no server exists, or Prometheus does not find them. Check the pods, and the
+                name of the job.
+
   - name: a dead follower is named, and not its leader
     interval: 1m
     input_series:

@@ -168,7 +168,7 @@ class FirstYear:
     def revoke(self) -> None:
         revoke, key = self.security["Revocation"]
         self.site.follow([revoke, key])
-        self.restart()
+        self.reload()
         self.expect_refusal_and_admit_again()
         self.site.follow([revoke])  # a later list
         self.reload()

@@ -18,7 +18,7 @@ use tokio::time::interval;
 use self::socket::ReloadSocket;
 use super::access::AccessFile;
 use super::args::Cli;
-use super::config::Running;
+use super::config::{Reloaded, Running};
 use crate::access::PolicyFileError;
 use lockservice::metrics::Counters;
 use lockservice::server::{AUDIT, Trust};
@@ -87,12 +87,10 @@ impl TrustFiles {
     /// Reads all files again, from now on with `crl` if there is one. Returns whether their
     /// contents have changed. If one file cannot be used, nothing is applied.
     fn reload(&self, crl: Option<PathBuf>) -> Result<bool, ReloadError> {
-        if let Some((tls, crl)) = self.tls.as_ref().zip(crl) {
-            tls.set_crl(&crl);
-        }
         let access = self.access.as_ref();
         let policy = access.map(AccessFile::read).transpose()?;
-        let mut has_changed = self.tls.as_ref().map_or(Ok(false), Tls::reload)?;
+        let tls = self.tls.as_ref();
+        let mut has_changed = tls.map_or(Ok(false), |it| it.reload_with_crl(crl))?;
         if let Some((file, policy)) = access.zip(policy) {
             has_changed |= file.access.replace(policy);
         }
@@ -144,19 +142,18 @@ impl<'a> Reloader<'a> {
 
     /// Reads all files again. Returns why something that they say is not in effect.
     async fn reload_all(&mut self, cause: &str) -> Vec<String> {
-        let mut problems = Vec::new();
-        if let Some(config) = &mut self.config {
-            problems.extend(config.reload().await);
-        }
+        let config = OptionFuture::from(self.config.as_ref().map(Running::reload));
+        let Reloaded { crl, problem } = config.await.unwrap_or_default();
         // Whoever has asked is told of a refusal again.
         self.refused = None;
-        let crl = self.config.as_ref().and_then(Running::crl);
-        self.reload_trust(crl).await;
+        self.reload_trust(crl.clone()).await;
+        if let Some(config) = &mut self.config {
+            config.has_crl |= crl.is_some() && self.refused.is_none();
+        }
         if !self.trust.is_empty() {
             tracing::info!("{cause}: the files for TLS and access were read again");
         }
-        problems.extend(self.refused.clone());
-        problems
+        problem.into_iter().chain(self.refused.clone()).collect()
     }
 
     async fn reload_trust(&mut self, crl: Option<PathBuf>) {

@@ -28,7 +28,7 @@ use crate::user_file::FileKind;
 const ALPN: &[u8] = b"lockservice";
 
 /// The files to load.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) enum Source {
     Certificate(TlsFiles),
     /// The files of a client without a certificate.

@@ -1,4 +1,4 @@
-# Serves metrics and the status page to administrators, on port 5180 of each pod.
+# Serves the metrics and the status page on port 5180 of each pod.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:

@@ -19,6 +19,14 @@ name = "app"
 san = ["app"]
 roles = ["app"]
 
+[[identity]]
+name = "monitor"
+san = ["monitor"]
+roles = ["monitor"]
+
+[role.monitor]
+metrics = true
+
 [role.admin]
 admin = true
 
@@ -27,7 +35,7 @@ admin = true
 "#;
 
 #[tokio::test]
-async fn only_administrators_get_in_from_other_machines() {
+async fn from_other_machines_administrators_get_every_page_and_monitors_the_metrics() {
     let mut pair = Pair::new();
     let port = Reserved::tcp().expect("a free port");
     let address = port.addr().to_string();
@@ -54,6 +62,12 @@ async fn only_administrators_get_in_from_other_machines() {
     for (client, status) in [(Some(&ops), "200"), (Some(&app), "403"), (None, "403")] {
         let answer = get(client, &address, "/metrics").await.expect("an answer");
         assert_eq!(answer.split(' ').nth(1), Some(status), "{answer}");
+    }
+
+    let monitor = pair.ca.client("monitor");
+    for (path, status) in [("/metrics", "200"), ("/", "403"), ("/api/v1/locks", "403")] {
+        let answer = get(Some(&monitor), &address, path).await.expect(path);
+        assert_eq!(answer.split(' ').nth(1), Some(status), "{path}: {answer}");
     }
 
     let handshakes = async || {

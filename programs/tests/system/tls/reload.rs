@@ -7,7 +7,7 @@ use lockservice::Clerk;
 use lockservice::testkit::Proxy;
 use rcgen::{CertificateParams, SerialNumber};
 
-use super::certificates::{Ca, Identity, san};
+use super::certificates::{Ca, Identity, numbered, san};
 use super::pair::{HOSTS, Pair};
 
 /// What a server says when it uses other files.
@@ -74,6 +74,34 @@ async fn a_ca_is_added_and_a_certificate_revoked() {
     pair.logs(0, "its certificate is not valid now").await;
     drop(connected);
     assert!(!is_served(&pair, &old, "d") && is_served(&pair, &new, "d"));
+}
+
+#[tokio::test]
+async fn a_reload_applies_a_new_crl_and_never_turns_revocation_off() {
+    let mut pair = Pair::new();
+    let server = pair.ca.server(HOSTS[0]);
+    let revoked = pair.ca.issue("revoked", numbered(8));
+    let other = pair.ca.client("other");
+    let crl = pair.ca.revoke(8);
+    let config = pair.path().join("lockd.toml");
+    let configure = |text: &str| fs::write(&config, text).expect("a file");
+    configure("");
+    let option = format!("--config={}", config.display());
+    pair.start(0, &server, &["--alone", &option]).await;
+
+    configure("tls-crl = '/nonexistent'");
+    pair.reload(0, "stay as they were").await;
+    configure("");
+    pair.ca.server(HOSTS[0]).replace(&server);
+    pair.reload(0, RELOADED).await;
+    assert!(is_served(&pair, &revoked, "a"));
+
+    configure(&format!("tls-crl = '{}'", crl.display()));
+    pair.reload(0, RELOADED).await;
+    assert!(!is_served(&pair, &revoked, "b") && is_served(&pair, &other, "b"));
+    configure("");
+    pair.reload(0, "the next start: tls-crl").await;
+    assert!(!is_served(&pair, &revoked, "c"));
 }
 
 #[tokio::test]

@@ -1,5 +1,9 @@
 //! The configuration file changes while the server runs.
 
+use std::fs;
+
+use lockservice::testkit::wait_until;
+use lockservice_test_support::launch::TIMEOUT;
 use rustix::process::Signal;
 
 use super::place::{TestDir, log_until};
@@ -51,4 +55,41 @@ async fn a_server_with_nothing_to_read_again_lives_on_after_sighup() {
     lockd.send(Signal::HUP);
     lockd.send(Signal::TERM);
     log_until(&mut lockd, "SIGTERM: stopping").await;
+}
+
+/// Runs `lockd reload`. Returns its exit code and what it says.
+async fn reload(place: &TestDir) -> (Option<i32>, String) {
+    let (code, _, said) = place.ends(&["reload", "--reload-socket=reload"]).await;
+    (code, said)
+}
+
+#[tokio::test]
+async fn a_reload_succeeds_only_if_the_files_are_in_effect() {
+    const POLICY: &str = "[[identity]]\nname = 'ops'\nuid = [0]\nroles = []\n";
+    const CONFIG: &str = "role = 'primary'\naccess = 'access.toml'\nreload-socket = 'reload'";
+    let place = TestDir::new(CONFIG);
+    let (code, said) = reload(&place).await;
+    assert!(code == Some(69) && said.contains("no server"), "{said}");
+
+    let write_policy = |text: &str| fs::write(place.path("access.toml"), text).expect("a file");
+    write_policy(POLICY);
+    let mut lockd = Program::start(place.lockd(&["--config", "lockd.toml"]));
+    log_until(&mut lockd, "listens on").await;
+    let is_bound = async || place.path("reload").exists();
+    wait_until("the socket exists", TIMEOUT, is_bound).await;
+    for (more_config, more_policy, problem) in [
+        ("", "", None),
+        ("log-filter = 'warn'", "[quota.ops]\nsessions = 5", None),
+        ("", "[quota.ops]\nsession = 5", Some("access.toml:6")),
+        ("max-locks = 5", "", Some("the next start: max-locks")),
+        ("max-locks = 5", "", Some("the next start: max-locks")),
+        ("max-lock = 5", "", Some("lockd.toml:4")),
+        ("", "", None),
+    ] {
+        place.configure(&format!("{CONFIG}\n{more_config}"));
+        write_policy(&format!("{POLICY}{more_policy}"));
+        let (code, said) = reload(&place).await;
+        assert_eq!(code, Some(problem.is_some().into()), "{said}");
+        assert!(said.contains(problem.unwrap_or_default()), "{said}");
+    }
 }
