@@ -21,15 +21,15 @@ async fn a_peer_on_another_host_needs_an_isolation_address_or_the_opt_out() {
 
         let address = "192.0.2.3:9".parse().expect("an address");
         let bound = builder(peer).isolation_address(address).bind().await;
-        bound.expect("it has one");
+        drop(bound.expect("it has one"));
         let bound = builder(peer).without_isolation_address().bind().await;
-        bound.expect("it wants none");
+        drop(bound.expect("it wants none"));
     }
 }
 
 #[tokio::test]
 async fn a_peer_on_the_same_host_needs_no_isolation_address() {
     for peer in ["memory:b", "localhost:1", "127.0.0.2:1", "[::1]:1"] {
-        builder(peer).bind().await.expect(peer);
+        drop(builder(peer).bind().await.expect(peer));
     }
 }

@@ -177,7 +177,7 @@ async fn open(
         Ok(stream) => stream,
         Err((error, mut refused)) => {
             let _ = farewell(&mut refused, &[]).await;
-            return Err(explained(error, tls.source.proof()));
+            return Err(explained(error, &tls.proof));
         }
     };
     let chain: Option<Arc<[_]>> = stream.get_ref().1.peer_certificates().map(Arc::from);
