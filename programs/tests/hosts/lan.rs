@@ -265,7 +265,7 @@ impl Lan {
         let nobody = ["lladdr", "02:00:00:00:00:77", "dev", "eth0"];
         run(
             "ip",
-            &[&["-n", &ns, "neigh", "add", ip][..], &nobody].concat(),
+            &[&["-n", &ns, "neigh", "replace", ip][..], &nobody].concat(),
         );
     }
 

@@ -48,8 +48,9 @@ pub(super) async fn renew_and_close(session: &Arc<LeasedSession>, servers: &Arc<
             let closing = session.clone().close_when_reached();
             session.background().spawn(async move {
                 tokio::select! {
-                    () = closing => {}
+                    biased;
                     () = shared.closed() => {}
+                    () = closing => {}
                 }
             });
         }

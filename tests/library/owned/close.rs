@@ -40,9 +40,9 @@ struct Work {
 }
 
 impl Work {
-    fn new() -> (Self, oneshot::Receiver<()>, mpsc::Sender<()>) {
+    fn new() -> (Self, oneshot::Receiver<()>, mpsc::SyncSender<()>) {
         let (begun, has_begun) = oneshot::channel();
-        let (stop, end) = mpsc::channel();
+        let (stop, end) = mpsc::sync_channel(1);
         (Self { begun, end }, has_begun, stop)
     }
 
@@ -302,7 +302,7 @@ async fn a_guard_that_is_lost_does_not_call_its_closure() {
     for engine in Engine::BOTH {
         let replicas = engine.simulate().await;
         let clerk = replicas.clerk(LONG).await;
-        let one = clerk.acquire("one").await.expect("granted");
+        let single = clerk.acquire("one").await.expect("granted");
         let all = clerk.acquire_all(["all"]).await.expect("granted");
         let mutex = clerk.mutex("mutex").expect("a name").lock().await;
         let once = job(&clerk, "job").begin().await.expect("an answer");
@@ -310,7 +310,7 @@ async fn a_guard_that_is_lost_does_not_call_its_closure() {
         let ticket = clerk.resume_ticket(&ticket).await.expect("held");
         clerk.close().await;
         let lost = Err(CLOSED);
-        assert_eq!(one.with_guard(never).await, lost);
+        assert_eq!(single.with_guard(never).await, lost);
         assert_eq!(all.with_guards(never).await, lost);
         assert_eq!(mutex.expect("granted").with_guard(never).await, lost);
         assert_eq!(ticket.with_guard(never).await, lost);

@@ -1,8 +1,8 @@
 //! `lockd reload`, and the Unix socket on which a server answers it.
 //!
 //! A signal has no reply, and only the running server knows what is in effect. So a connection to
-//! this socket asks for a reload. The server reads nothing from it. It replies with [`IN_EFFECT`] or
-//! with a line for each problem, and closes the connection.
+//! this socket asks for a reload. The server reads nothing from it. It replies with [`IN_EFFECT`]
+//! or with a line for each problem, and closes the connection.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,8 +1,9 @@
 //! Keeps the leadership from going round in an asymmetric partition.
 //!
-//! A leader that a majority cannot connect to hands over, but does not know whether its successor is
-//! better off. Each term restarts all leases, and a handover that fails stops calls for about ten
-//! election timeouts. So a member to which the leadership comes straight back keeps it for that term.
+//! A leader that a majority cannot connect to hands over, but does not know whether its successor
+//! is better off. Each term restarts all leases, and a handover that fails stops calls for about
+//! ten election timeouts. So a member to which the leadership comes straight back keeps it for that
+//! term.
 
 use std::time::Duration;
 
