@@ -16,7 +16,6 @@ mod network;
 mod read_ahead;
 mod runtime;
 mod sent_snapshots;
-mod settling;
 mod state_machine;
 mod stored;
 #[cfg(test)]

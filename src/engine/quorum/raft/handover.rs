@@ -14,15 +14,6 @@ use super::{Consensus, Stopped};
 use crate::administration::MemberInfo;
 use crate::types::{MemberId, Term};
 
-/// Why a member should not lead.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Handicap {
-    #[error("the disk has stalled")]
-    Stalled,
-    #[error("a majority cannot connect to this member; check firewalls and --advertise")]
-    Unreachable,
-}
-
 impl Consensus {
     /// Begins a handover to `to`, if this member leads.
     pub(in crate::engine::quorum) async fn hand_over(&self, to: MemberId) -> Result<(), Stopped> {
@@ -53,12 +44,12 @@ impl Consensus {
     }
 
     /// Why this member should not lead.
-    pub(super) fn handicap(&self) -> Option<Handicap> {
+    pub(super) fn handicap(&self) -> Option<&'static str> {
         if self.is_stalled() {
-            return Some(Handicap::Stalled);
+            return Some("the disk has stalled");
         }
         self.is_unreachable_for_majority()
-            .then_some(Handicap::Unreachable)
+            .then_some("a majority cannot connect to this member; check firewalls and --advertise")
     }
 
     fn is_one_way(&self, member: MemberId) -> bool {

@@ -13,10 +13,8 @@ use futures::stream::FuturesUnordered;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::Fatal;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
-use super::handover::Handicap;
-use super::settling::Settling;
 use super::types::Types;
 use super::{Consensus, Stopped};
 use crate::engine::quorum::entry::Membership;
@@ -34,25 +32,18 @@ pub(super) struct Own {
 impl Consensus {
     /// Sends heartbeats whenever this member leads, and hands over if another would serve better.
     pub(super) async fn send_heartbeats(&self) -> Result<Infallible, Stopped> {
-        let started = Instant::now();
-        let mut settling = Settling::new(self.timeouts.election);
         loop {
             sleep(self.timeouts.heartbeat).await;
             self.limit_handover();
             let Some(term) = self.leading_term() else {
                 continue;
             };
-            settling.note_leadership(term, started.elapsed());
             if let Some(why) = self.handicap()
-                && (why == Handicap::Stalled || !settling.keeps(term))
                 && let Some(next) = self.successor()
                 && self.can_take_over(next.member)
             {
                 tracing::warn!("handing over to member {}: {why}", next.member);
                 self.hand_over(next.member).await?;
-                if why == Handicap::Unreachable {
-                    settling.note_handover(term, started.elapsed());
-                }
             } else if self.can_lead() {
                 self.elections.note_leader(term, self.me);
                 self.raft.trigger().heartbeat().await?;
