@@ -86,7 +86,7 @@ pub(in crate::lockd) fn run(options: &ReloadOptions) -> Exit {
     let Some(path) = &options.socket else {
         complain(
             "lockd",
-            &"`lockd reload` needs the server's --reload-socket",
+            &"`lockd reload` needs the server's --reload-socket, and reads no configuration file",
         );
         return Exit::Usage;
     };
