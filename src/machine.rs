@@ -23,11 +23,13 @@ mod departures;
 mod digest;
 pub(crate) mod footprint;
 mod history;
+mod holders;
 mod listing;
 mod locks;
 mod outcomes;
 mod owned;
 mod ownership;
+mod queue_entry;
 mod retained;
 mod scan;
 mod session;
@@ -398,18 +400,14 @@ impl Machine {
         self.retained.get(token).map(|lock| lock.left)
     }
 
-    /// The lifetime of a retained lock that is the record of a job's success.
-    pub(crate) fn record_lifetime(&self, token: Token) -> Option<Lifetime> {
+    /// The time that a retained lock had left when that was last replicated, and its lifetime if it
+    /// is the record of a job's success.
+    pub(crate) fn time_left(&self, token: Token) -> Option<(Duration, Option<Lifetime>)> {
         let lock = self.retained.get(token)?;
         let entry = self.locks.entry_at(&lock.name, lock.ordinal)?;
-        Lifetime::of_record(&lock.name, self.values.get(&entry.request))
-    }
-
-    /// The time that a retained lock had left when that was last replicated.
-    pub(crate) fn time_left(&self, token: Token) -> Option<Duration> {
-        let left = self.retention(token)?;
-        let record = self.record_lifetime(token);
-        Some(record.map_or_else(|| left.duration(), |it| it.time_left(left)))
+        let record = Lifetime::of_record(&lock.name, self.values.get(&entry.request));
+        let left = record.map_or_else(|| lock.left.duration(), |it| it.time_left(lock.left));
+        Some((left, record))
     }
 
     /// All retained locks, in no particular order. Costs a step for each.

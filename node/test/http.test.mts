@@ -154,3 +154,12 @@ test("RFC 9112 decides where node:http differs from it, or between its versions"
     assert.throws(() => contentOf(text), /not an HTTP response/);
   }
 });
+
+// Copying all bytes for each piece would take many minutes.
+test("a large response in small pieces is read in one pass", async () => {
+  const pieces = Array.from({ length: 60_000 }, (_, index) => String(index).padEnd(500));
+  const content = pieces.join("");
+  const head = `HTTP/1.1 200 OK\r\ncontent-length: ${content.length}\r\n\r\n`;
+  const bytes = [head, ...pieces].map((it) => Buffer.from(it));
+  assert.deepEqual(await verdictOf(ours, bytes), { status: 200, content });
+});

@@ -1,8 +1,10 @@
 //! A bounded search for contended locks and deadlocks, for `lockc top` and the status page.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use futures::future::try_join_all;
+use tokio::task::spawn_blocking;
 
 use lockservice::config::MAX_ENTRIES_LISTED;
 use lockservice::inspect::{CycleEdge, LockInfo, deadlocks};
@@ -41,7 +43,7 @@ impl Contention {
         }
         let mut later = Self::among(list().await?, &show).await?;
         let key = |edge: &CycleEdge| (edge.who.session, edge.held_by.token);
-        let seen: Vec<_> = earlier.cycles.iter().flatten().map(key).collect();
+        let seen: BTreeSet<_> = earlier.cycles.iter().flatten().map(key).collect();
         let was_seen = |edge: &CycleEdge| seen.contains(&key(edge));
         later.cycles.retain(|cycle| cycle.iter().all(was_seen));
         later.is_truncated |= earlier.is_truncated;
@@ -66,10 +68,12 @@ impl Contention {
             *lock = shown;
         }
         locks.retain(LockInfo::is_held);
-        Ok(Self {
+        // The caller's thread also answers health checks.
+        let searching = spawn_blocking(move || Self {
             cycles: deadlocks(&locks),
             is_truncated: found.is_truncated || locks.iter().any(omits_waiters),
             locks,
-        })
+        });
+        Ok(searching.await.expect("the search does not panic"))
     }
 }

@@ -112,17 +112,13 @@ impl<T> Leader<T> {
                 None => others.push(number),
             }
         }
-        let mut retentions = Retentions::default();
-        for (token, _) in machine.retentions() {
-            retentions.begin(token, machine, now);
-        }
         let mut leader = Self {
             last_seen: LastSeen::new(others.into_iter(), now, session_time_to_live),
             leases,
             waits: Leases::default(),
             in_flight: CallsInFlight::default(),
             reported: ReportedGrants::new(machine),
-            retentions,
+            retentions: Retentions::new(machine, now),
             polls: Polls::new(),
             watches: Watches::new(),
             notified: Vec::new(),
@@ -300,11 +296,20 @@ impl<T> Leader<T> {
     }
 
     /// Removes the polls that the last commands have notifications for.
-    pub(crate) fn take_notified_polls(&mut self) -> Vec<Poll<T>> {
-        let notified = std::mem::take(&mut self.notified).into_iter();
-        notified
-            .filter_map(|session| self.polls.take(session))
-            .collect()
+    ///
+    /// A later command may have removed a notification, as a release does for its grant. That poll
+    /// keeps waiting, because a clerk pauses after an empty answer.
+    pub(crate) fn take_notified_polls(&mut self, machine: &Machine) -> Vec<Poll<T>> {
+        let mut polls = Vec::new();
+        for session in std::mem::take(&mut self.notified) {
+            let Some(since) = self.polls.revision_of(session) else {
+                continue;
+            };
+            if machine.session(session).is_none() || machine.has_notifications(session, since) {
+                polls.extend(self.polls.take(session));
+            }
+        }
+        polls
     }
 
     /// Removes a poll that has waited long enough.

@@ -1,5 +1,6 @@
-//! Finds a cycle in the wait-for graph of a lock.
+//! Finds the cycles in a wait-for graph.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::deadlocked::{Deadlocked, is_in_the_way};
@@ -70,32 +71,40 @@ impl<'a> WaitMap<'a> {
         self.waits.get(&session).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns the first cycle of deadlocked sessions that the holders of `name` lead to. A waiter
-    /// also waits for the waiters ahead of it, but these wait for the same holders, so their edges
-    /// are not needed.
-    pub(super) fn cycle(&self, name: &LockName, deadlocked: &Deadlocked<'_>) -> Vec<CycleEdge> {
-        let mut done = BTreeSet::new();
-        let lock = self.lock(name);
-        for holder in lock.into_iter().flat_map(LockInfo::holders) {
-            let mut path = vec![self.step(holder.session, deadlocked)];
-            while let Some(step) = path.last_mut() {
-                let Some(edge) = step.edges.pop() else {
-                    done.insert(step.session);
-                    path.pop();
-                    continue;
-                };
-                step.taken = Some(edge);
-                let to = edge.held_by.session;
-                if let Some(at) = path.iter().position(|step| step.session == to) {
-                    let edges = path[at..].iter().filter_map(|step| step.taken);
-                    return edges.map(Edge::to_cycle_edge).collect();
+    /// Returns disjoint cycles of deadlocked sessions that the holders of `locks` lead to. It
+    /// follows the edges of each session only once.
+    ///
+    /// A waiter also waits for the waiters ahead of it, but these wait for the same holders, so
+    /// their edges are not needed.
+    pub(super) fn cycles<'l>(
+        &self,
+        locks: impl IntoIterator<Item = &'l LockInfo>,
+        deadlocked: &Deadlocked<'_>,
+    ) -> Vec<Vec<CycleEdge>> {
+        let mut cycles = Vec::new();
+        // Each session that was visited, and its position when it joined the path.
+        let mut visited = BTreeMap::new();
+        for holder in locks.into_iter().flat_map(LockInfo::holders) {
+            let mut path: Vec<Step<'_>> = Vec::new();
+            let mut next = Some(holder.session);
+            while let Some(session) = next {
+                match visited.entry(session) {
+                    Entry::Vacant(new) => {
+                        new.insert(path.len());
+                        path.push(self.step(session, deadlocked));
+                    }
+                    Entry::Occupied(known) => {
+                        let at = *known.get();
+                        if path.get(at).is_some_and(|step| step.session == session) {
+                            let edges = path.drain(at..).filter_map(|step| step.taken);
+                            cycles.push(edges.map(Edge::to_cycle_edge).collect());
+                        }
+                    }
                 }
-                if !done.contains(&to) {
-                    path.push(self.step(to, deadlocked));
-                }
+                next = advance(&mut path);
             }
         }
-        Vec::new()
+        cycles
     }
 
     fn step(&self, session: SessionId, deadlocked: &Deadlocked<'_>) -> Step<'a> {
@@ -149,6 +158,18 @@ impl<'a> WaitMap<'a> {
             }
         }
         names
+    }
+}
+
+/// Takes the next edge of the last session on `path` that has one, and returns where it leads.
+fn advance(path: &mut Vec<Step<'_>>) -> Option<SessionId> {
+    loop {
+        let step = path.last_mut()?;
+        step.taken = step.edges.pop();
+        if let Some(edge) = step.taken {
+            return Some(edge.held_by.session);
+        }
+        path.pop();
     }
 }
 

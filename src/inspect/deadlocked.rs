@@ -29,24 +29,37 @@ impl<'a> Deadlocked<'a> {
             let outer = outer.get(session).into_iter();
             outer.flat_map(|it| it.iter().copied()).chain([*session])
         };
-        let mut deadlocked = Self {
-            sessions: outer.keys().flat_map(with_outer).collect(),
-            waits: BTreeSet::new(),
-        };
-        loop {
-            let each = locks.iter().flat_map(|lock| {
-                let kept_out = kept_out(lock, &deadlocked.sessions);
-                kept_out.map(|session| (session, &lock.name))
-            });
-            let waits: BTreeSet<_> = each.collect();
-            let waiting = waits.iter().map(|(session, _)| session);
-            let sessions: BTreeSet<_> = waiting.flat_map(with_outer).collect();
-            let is_all = sessions == deadlocked.sessions;
-            deadlocked = Self { sessions, waits };
-            if is_all {
-                return deadlocked;
+        let mut deadlocked = Self::default();
+        // For each session, how many of the waits are its own or those of a session inside it.
+        let mut causes: BTreeMap<SessionId, usize> = BTreeMap::new();
+        let mut held: BTreeMap<SessionId, Vec<usize>> = BTreeMap::new();
+        for (index, lock) in locks.iter().enumerate() {
+            for waiter in lock.queue() {
+                if deadlocked.waits.insert((waiter.session, &lock.name)) {
+                    with_outer(&waiter.session).for_each(|it| *causes.entry(it).or_default() += 1);
+                }
+            }
+            for holder in lock.holders() {
+                held.entry(holder.session).or_default().push(index);
             }
         }
+        deadlocked.sessions = causes.keys().copied().collect();
+        // A lock is checked again only when one of its holders turns out to continue.
+        let mut unchecked: BTreeSet<_> = (0..locks.len()).collect();
+        while let Some(lock) = unchecked.pop_first().map(|index| locks[index]) {
+            let kept_out: BTreeSet<_> = kept_out(lock, &deadlocked.sessions).collect();
+            let admitted = lock.queue().map(|it| it.session);
+            let admitted = admitted
+                .filter(|it| !kept_out.contains(it) && deadlocked.waits.remove(&(*it, &lock.name)));
+            for session in admitted.flat_map(|it| with_outer(&it)) {
+                let left = causes.entry(session).and_modify(|it| *it -= 1).or_default();
+                if *left == 0 {
+                    deadlocked.sessions.remove(&session);
+                    unchecked.extend(held.remove(&session).into_iter().flatten());
+                }
+            }
+        }
+        deadlocked
     }
 
     pub(super) fn has(&self, session: SessionId) -> bool {

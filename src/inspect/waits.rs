@@ -18,7 +18,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::cycle::{CycleEdge, WaitMap};
 use super::deadlocked::Deadlocked;
@@ -74,7 +74,8 @@ impl WaitGraph {
             || has_holder && locks.iter().any(|lock| lock.omitted_waiters() > 0);
         let seen: Vec<_> = graph.locks.iter().collect();
         let deadlocked = Deadlocked::among(&seen);
-        graph.cycle = map.cycle(name, &deadlocked);
+        let cycles = map.cycles(map.lock(name), &deadlocked);
+        graph.cycle = cycles.into_iter().next().unwrap_or_default();
         graph.deadlock_set = map.deadlock_set(&graph.cycle, &deadlocked);
         graph
     }
@@ -82,6 +83,7 @@ impl WaitGraph {
     fn follow(&mut self, name: &LockName, map: &WaitMap<'_>) {
         let mut next = VecDeque::from([name]);
         let mut locks_seen = BTreeSet::from([name]);
+        let mut sessions_seen = BTreeSet::new();
         let mut waits_seen = BTreeSet::new();
         while let Some(name) = next.pop_front() {
             let Some(lock) = map.lock(name) else {
@@ -90,7 +92,8 @@ impl WaitGraph {
             };
             self.locks.push(lock.clone());
             let holders = lock.holders().filter(|holder| !holder.is_left);
-            for session in holders.map(|holder| holder.session) {
+            let sessions = holders.map(|holder| holder.session);
+            for session in sessions.filter(|it| sessions_seen.insert(*it)) {
                 for (waits_for, position, who) in map.waits(session) {
                     if !waits_seen.insert((*waits_for, *position)) {
                         continue;
@@ -156,26 +159,17 @@ impl WaitGraph {
     #[must_use]
     #[doc(alias = "is_confirmed_by")]
     pub fn stands(&self, later: &[LockInfo]) -> bool {
-        let both: Vec<_> = later.iter().map(|lock| self.as_before(lock)).collect();
-        let deadlocked = Deadlocked::among(&both.iter().collect::<Vec<_>>());
+        let before: BTreeMap<_, _> = self.locks.iter().map(|it| (&it.name, it)).collect();
+        let as_before =
+            |lock: &LockInfo| without_new_entries(lock, before.get(&lock.name).copied());
+        let both: BTreeMap<_, _> = later.iter().map(|it| (&it.name, as_before(it))).collect();
+        let deadlocked = Deadlocked::among(&both.values().collect::<Vec<_>>());
         self.cycle.iter().all(|edge| {
-            let lock = both.iter().find(|lock| lock.name == edge.waits_for);
+            let lock = both.get(&edge.waits_for);
             let mut holders = lock.into_iter().flat_map(LockInfo::holders);
             deadlocked.keeps_out(edge.who.session, &edge.waits_for)
                 && holders.any(|holder| holder.token == edge.held_by.token)
         })
-    }
-
-    /// Returns a lock without new queue entries.
-    fn as_before(&self, lock: &LockInfo) -> LockInfo {
-        let before = self.locks.iter().find(|before| before.name == lock.name);
-        let before = before.map_or(&[][..], |before| &before.entries);
-        let mut lock = lock.clone();
-        lock.entries.retain(|entry| {
-            let mut before = before.iter();
-            before.any(|it| (it.session, it.token) == (entry.session, entry.token))
-        });
-        lock
     }
 
     /// Removes a cycle that a later inspection did not confirm.
@@ -189,23 +183,25 @@ impl WaitGraph {
     }
 }
 
-/// Finds the possible deadlocks among `locks`, and returns the cycle of each.
+/// Finds the possible deadlocks among `locks`, and returns the cycle of each. No session is in two
+/// of the cycles.
 ///
 /// As a listing is not atomic, a cycle counts only if a later listing has the same one.
 #[must_use]
 pub fn deadlocks(locks: &[LockInfo]) -> Vec<Vec<CycleEdge>> {
     let map = WaitMap::new(locks);
     let deadlocked = Deadlocked::among(&locks.iter().collect::<Vec<_>>());
-    let cycles = locks.iter().map(|lock| map.cycle(&lock.name, &deadlocked));
-    let mut seen = BTreeSet::new();
-    // Several locks can lead to the same cycle, which is reported only once.
-    let is_new = |cycle: &Vec<CycleEdge>| {
-        let sessions = cycle.iter().map(|edge| edge.who.session);
-        let is_new = sessions.clone().any(|session| !seen.contains(&session));
-        seen.extend(sessions);
-        is_new
-    };
-    cycles.filter(is_new).collect()
+    map.cycles(locks, &deadlocked)
+}
+
+fn without_new_entries(lock: &LockInfo, before: Option<&LockInfo>) -> LockInfo {
+    let before = before.map_or(&[][..], |before| &before.entries);
+    let mut lock = lock.clone();
+    lock.entries.retain(|entry| {
+        let mut before = before.iter();
+        before.any(|it| (it.session, it.token) == (entry.session, entry.token))
+    });
+    lock
 }
 
 fn free(name: &LockName) -> LockInfo {

@@ -10,7 +10,7 @@
 
 use std::collections::BTreeSet;
 
-use super::owned::QueueEntry;
+use super::queue_entry::QueueEntry;
 use super::{Command, Machine};
 use crate::service::Verb;
 use crate::types::{LockName, OpNumber, Seq, SessionId, Token};

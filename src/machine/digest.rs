@@ -9,7 +9,8 @@
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::owned::{AcquireRequest, Ordinal, QueueEntry, RetainedLock};
+use super::owned::RetainedLock;
+use super::queue_entry::{AcquireRequest, Ordinal, QueueEntry};
 use super::session::SessionInfo;
 use crate::service::{LockMode, Revision, SessionTerms};
 use crate::types::{

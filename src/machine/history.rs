@@ -30,7 +30,8 @@ use std::time::Duration;
 use self::census::{Census, Frequency, Keys};
 use self::horizon::Horizons;
 use self::queue::Queue;
-use super::owned::{AcquireRequest, Grant, Ordinal, Owner};
+use super::owned::Owner;
+use super::queue_entry::{AcquireRequest, Grant, Ordinal};
 use super::{BreakNote, Machine, footprint};
 use crate::config::MAX_SHOWN_BYTES;
 use crate::service::{

@@ -7,8 +7,8 @@ use std::iter::successors;
 
 use super::Machine;
 use super::locks::{Entry, unowned};
-use super::owned::Owner;
-use super::owned::{Holder, Owned, QueueEntry};
+use super::owned::{Owned, Owner};
+use super::queue_entry::{Holder, QueueEntry};
 use crate::config::{
     LOCKS_LISTED, MAX_ENTRIES_LISTED, MAX_ENTRIES_SHOWN, MAX_NESTING, MAX_PAGE_BYTES,
     MAX_SHOWN_BYTES,
@@ -122,7 +122,7 @@ impl Machine {
             name: terms.and_then(|terms| terms.name.clone()),
             address: terms.and_then(|terms| terms.address.clone()),
             inside: terms.map_or_else(Vec::new, |terms| self.around(session, terms)),
-            retained_for: entry.grant.and_then(|grant| self.time_left(grant.token)),
+            retained_for: entry.grant.and_then(|it| Some(self.time_left(it.token)?.0)),
             is_left: left_by.is_some(),
             weight: entry.request.weight.get(),
             value: self.values.get(&entry.request).cloned(),

@@ -4,7 +4,8 @@ use std::num::NonZeroU32;
 
 use super::digest::{self, EntryHash, Sum};
 use super::footprint;
-use super::owned::{AcquireRequest, Grant, Holder, Ordinal, Owned, QueueEntry, Unowned};
+use super::owned::{Owned, Unowned};
+use super::queue_entry::{AcquireRequest, Grant, Holder, Ordinal, QueueEntry};
 use super::shards::{self, Table, Walk};
 use super::usage::Usage;
 use crate::service::{LockMode, Revision};

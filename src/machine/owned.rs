@@ -13,81 +13,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::command::Touched;
-use crate::service::{LockMode, Revision, SessionTerms};
-use crate::types::{
-    ClientId, IdentityHash, LockName, OpNumber, Retention, Seq, SessionId, Token, UnixTime,
-};
-
-/// The op number of the command that made a queue entry. A watch reports it as `Update::ticket`.
-pub(super) type Ordinal = OpNumber;
-
-/// A session's request for the lock.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(super) struct AcquireRequest {
-    pub(super) session: SessionId,
-    /// The call that requested it.
-    pub(super) seq: Seq,
-    pub(super) mode: LockMode,
-    /// Whose quota it counts against.
-    pub(super) identity: Option<IdentityHash>,
-    /// The weight of the request. A chunk of a snapshot carries the weight separately.
-    #[serde(skip, default = "default_weight")]
-    pub(super) weight: NonZeroU32,
-}
-
-const fn default_weight() -> NonZeroU32 {
-    NonZeroU32::MIN
-}
-
-/// A grant of the lock.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(super) struct Grant {
-    pub(super) token: Token,
-    /// The revision at which the lock became contended.
-    pub(super) contended: Option<Revision>,
-    pub(super) since: UnixTime,
-}
-
-impl Grant {
-    /// The revision of its last change.
-    pub(super) fn changed(self) -> Revision {
-        self.contended.unwrap_or(Revision(self.token.0))
-    }
-}
-
-/// A queue entry: a holder or a waiter.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(super) struct QueueEntry {
-    pub(super) request: AcquireRequest,
-    pub(super) grant: Option<Grant>,
-}
-
-impl QueueEntry {
-    pub(super) const fn touched(&self, ordinal: Ordinal) -> Touched {
-        match self.grant {
-            Some(_) => Touched::Holder(ordinal),
-            None => Touched::Waiter(ordinal),
-        }
-    }
-}
-
-/// A holder.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Holder {
-    pub(super) ordinal: Ordinal,
-    pub(super) request: AcquireRequest,
-    pub(super) grant: Grant,
-}
-
-impl Holder {
-    const fn entry(&self) -> QueueEntry {
-        QueueEntry {
-            request: self.request,
-            grant: Some(self.grant),
-        }
-    }
-}
+use super::holders::Holders;
+use super::queue_entry::{AcquireRequest, Grant, Holder, Ordinal, QueueEntry};
+use crate::service::{LockMode, SessionTerms};
+use crate::types::{ClientId, IdentityHash, LockName, Retention};
 
 /// An unowned lock that is held.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -105,8 +34,7 @@ pub(super) struct Owned {
     most_holders: u32,
     /// The total weight of the holders.
     weight: u64,
-    /// Ordered by ordinal. Usually there is one.
-    holders: Vec<Holder>,
+    holders: Holders,
     queue: BTreeMap<Ordinal, AcquireRequest>,
 }
 
@@ -116,7 +44,7 @@ impl Default for Owned {
             unowned: None,
             most_holders: u32::MAX,
             weight: 0,
-            holders: Vec::new(),
+            holders: Holders::new(),
             queue: BTreeMap::new(),
         }
     }
@@ -155,8 +83,8 @@ impl Owned {
     }
 
     pub(super) fn entry(&self, ordinal: Ordinal) -> Option<QueueEntry> {
-        if let Ok(at) = self.find(ordinal) {
-            return self.holders.get(at).map(Holder::entry);
+        if let Some(holder) = self.holders.get(ordinal) {
+            return Some(holder.entry());
         }
         let request = *self.queue.get(&ordinal)?;
         Some(QueueEntry {
@@ -165,13 +93,7 @@ impl Owned {
         })
     }
 
-    /// The position of the holder with this ordinal, or where it would be inserted.
-    fn find(&self, ordinal: Ordinal) -> Result<usize, usize> {
-        self.holders
-            .binary_search_by_key(&ordinal, |holder| holder.ordinal)
-    }
-
-    pub(super) fn holders(&self) -> &[Holder] {
+    pub(super) const fn holders(&self) -> &Holders {
         &self.holders
     }
 
@@ -181,8 +103,7 @@ impl Owned {
 
     /// All queue entries from the ordinal `from` on, in order: holders come before waiters.
     pub(super) fn entries(&self, from: Ordinal) -> impl Iterator<Item = (Ordinal, QueueEntry)> {
-        let (Ok(first) | Err(first)) = self.find(from);
-        let holders = self.holders[first..].iter();
+        let holders = self.holders.iter_from(from);
         let holders = holders.map(|holder| (holder.ordinal, holder.entry()));
         let queue = self.queue.range(from..);
         holders.chain(queue.map(|(ordinal, request)| {
@@ -199,21 +120,18 @@ impl Owned {
 
     /// Inserts a queue entry. Returns false if its ordinal is not new.
     pub(super) fn insert(&mut self, ordinal: Ordinal, entry: QueueEntry) -> bool {
-        let (Err(at), false) = (self.find(ordinal), self.queue.contains_key(&ordinal)) else {
+        if self.entry(ordinal).is_some() {
             return false;
-        };
+        }
         match entry.grant {
             Some(grant) => {
-                if self.holders.is_empty() {
-                    self.holders.reserve_exact(1);
-                }
                 let request = entry.request;
                 let holder = Holder {
                     ordinal,
                     request,
                     grant,
                 };
-                self.holders.insert(at, holder);
+                self.holders.insert(holder);
                 self.weight += u64::from(request.weight.get());
                 self.most_holders = self.most_holders.min(request.mode.most_holders());
             }
@@ -224,8 +142,7 @@ impl Owned {
 
     /// Grants the lock to an entry, or changes its grant. Returns the entry as it was.
     pub(super) fn grant(&mut self, ordinal: Ordinal, grant: Grant) -> Option<QueueEntry> {
-        if let Ok(at) = self.find(ordinal) {
-            let holder = self.holders.get_mut(at)?;
+        if let Some(holder) = self.holders.get_mut(ordinal) {
             let before = holder.entry();
             holder.grant = grant;
             return Some(before);
@@ -237,8 +154,7 @@ impl Owned {
     }
 
     pub(super) fn remove(&mut self, ordinal: Ordinal) -> Option<QueueEntry> {
-        if let Ok(at) = self.find(ordinal) {
-            let holder = self.holders.remove(at);
+        if let Some(holder) = self.holders.remove(ordinal) {
             self.weight -= u64::from(holder.request.weight.get());
             if holder.request.mode.most_holders() == self.most_holders {
                 self.most_holders = self.smallest_limit();
@@ -267,7 +183,7 @@ impl Owned {
     /// holders have the same mode.
     fn smallest_limit(&self) -> u32 {
         let mut least = u32::MAX;
-        for holder in &self.holders {
+        for holder in self.holders.iter() {
             least = least.min(holder.request.mode.most_holders());
             if least == self.most_holders {
                 break;
@@ -316,29 +232,5 @@ impl RetainedLock {
         let terms = self.left_by.as_ref().and_then(|it| it.terms.as_ref());
         let text = terms.map_or(0, |terms| terms.text_bytes());
         NUMBERS + self.name.as_str().len() + text
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_lock_with_one_holder_allocates_room_for_one() {
-        let request = AcquireRequest {
-            session: SessionId(1),
-            seq: Seq(0),
-            mode: LockMode::Exclusive,
-            identity: None,
-            weight: NonZeroU32::MIN,
-        };
-        let grant = Some(Grant {
-            token: Token(1),
-            contended: None,
-            since: UnixTime(0),
-        });
-        let mut lock = Owned::default();
-        assert!(lock.insert(OpNumber(2), QueueEntry { request, grant }));
-        assert_eq!(lock.holders.capacity(), 1);
     }
 }

@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use super::command::{Command, Outcome, Touched};
 use super::history::Ending;
-use super::owned::{AcquireRequest, Grant, Holder, Ordinal, Owner, QueueEntry, RetainedLock};
+use super::owned::{Owner, RetainedLock};
+use super::queue_entry::{AcquireRequest, Grant, Holder, Ordinal, QueueEntry};
 use super::session::SessionInfo;
 use super::session_index::EntryRef;
 use super::{BreakNote, DuplicateLookup, Machine, Step};
@@ -396,6 +397,13 @@ impl Machine {
             }
         }
         notifications
+    }
+
+    /// Whether a session has notifications after `since`.
+    pub(crate) fn has_notifications(&self, session: SessionId, since: Revision) -> bool {
+        let mut broken = self.clients.broken(session).iter();
+        self.sessions.notifications(session, since).next().is_some()
+            || broken.any(|(revision, _)| *revision > since)
     }
 
     /// Returns what a session holds and waits for, and which of its locks were broken, by its calls

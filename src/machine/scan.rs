@@ -2,7 +2,7 @@
 
 use super::listing::sorted;
 use super::locks::{Entry, unowned};
-use super::owned::{Ordinal, QueueEntry};
+use super::queue_entry::{Ordinal, QueueEntry};
 use super::{Machine, Touched};
 use crate::config::{LOCKS_LISTED, MAX_SHOWN_BYTES};
 use crate::service::{Detailed, EntryState, ScanCursor, Scope, Update};

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::owned::{Grant, Ordinal};
+use super::queue_entry::{Grant, Ordinal};
 use super::shards::{Slot as At, Table};
 use crate::service::Revision;
 use crate::types::{LockName, Seq, SessionId};

@@ -13,7 +13,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Machine;
 use super::locks::{Entry, unowned};
-use super::owned::{Ordinal, QueueEntry, RetainedLock, Unowned};
+use super::owned::{RetainedLock, Unowned};
+use super::queue_entry::{Ordinal, QueueEntry};
 use super::session::Session;
 use super::shards::Walk;
 use super::values::Values;
@@ -247,6 +248,9 @@ pub struct SnapshotReceiver {
     header: Option<Header>,
     next: u32,
     machine: Machine,
+    /// The retained locks that arrived before their queue entries. They are few, as they only fill
+    /// the ends of chunks.
+    early: Vec<Token>,
 }
 
 impl SnapshotReceiver {
@@ -319,33 +323,31 @@ impl SnapshotReceiver {
             if !self.machine.retained.insert(token, lock) {
                 return Err(SnapshotError::Malformed);
             }
-        }
-        Ok(())
-    }
-
-    /// Removes sessions' index entries for locks that they have released.
-    fn forget_left(&mut self) -> Result<(), SnapshotError> {
-        let Machine {
-            locks,
-            sessions,
-            retained,
-            ..
-        } = &mut self.machine;
-        for (token, lock) in retained.iter() {
-            let entry = locks.entry_at(&lock.name, lock.ordinal);
-            let request = entry
-                .filter(|entry| entry.grant.is_some_and(|grant| grant.token == token))
-                .map(|entry| entry.request)
-                .ok_or(SnapshotError::Malformed)?;
-            if lock.left_by.is_some() {
-                sessions.remove(request.session, request.seq);
+            if self.link(token).is_none() {
+                self.early.push(token);
             }
         }
         Ok(())
     }
 
+    /// Finds the grant of a retained lock, and removes it from its session's index if the session
+    /// has released it. Returns `None` if the grant has not arrived.
+    fn link(&mut self, token: Token) -> Option<()> {
+        let lock = self.machine.retained.get(token)?;
+        let entry = self.machine.locks.entry_at(&lock.name, lock.ordinal)?;
+        entry.grant.filter(|grant| grant.token == token)?;
+        if lock.left_by.is_some() {
+            let request = entry.request;
+            self.machine.sessions.remove(request.session, request.seq);
+        }
+        Some(())
+    }
+
+    /// Takes no step for each lock: a pair gives up a transfer whose last chunk takes too long.
     fn finish(&mut self, expected: Digest) -> Result<Machine, SnapshotError> {
-        self.forget_left()?;
+        for token in std::mem::take(&mut self.early) {
+            self.link(token).ok_or(SnapshotError::Malformed)?;
+        }
         let machine = std::mem::take(self).machine;
         let found = machine.digest();
         if found == expected {

@@ -2,7 +2,7 @@
 
 use super::digest::{self, Sum};
 use super::footprint;
-use super::owned::AcquireRequest;
+use super::queue_entry::AcquireRequest;
 use super::shards::{Slot, Table};
 use crate::service::AcquireAttributes;
 use crate::types::{LockValue, Seq, SessionId};

@@ -16,6 +16,8 @@ export class Connection {
   readonly #socket: Socket;
   readonly #onClose: () => void;
   #received: Buffer = NOTHING;
+  /** Begins with the received bytes. Its size doubles, so a large response is rarely copied. */
+  #storage: Buffer = NOTHING;
   #pending: { resolve: (it: Response) => void; reject: (error: unknown) => void } | undefined;
 
   constructor(socket: Socket, onClose: () => void) {
@@ -23,7 +25,7 @@ export class Connection {
     this.#onClose = onClose;
     socket.setNoDelay(true);
     socket.on("data", (bytes: Buffer) => {
-      this.#received = this.#received.length === 0 ? bytes : Buffer.concat([this.#received, bytes]);
+      this.#append(bytes);
       this.#parse(false);
     });
     socket.on("end", () => {
@@ -49,6 +51,18 @@ export class Connection {
     this.#pending = undefined;
   }
 
+  #append(bytes: Buffer): void {
+    const start = this.#received.length;
+    if (start === 0) {
+      this.#received = bytes;
+      return;
+    }
+    const end = start + bytes.length;
+    if (end > this.#storage.length) this.#storage = Buffer.concat([this.#received], 2 * end);
+    bytes.copy(this.#storage, start);
+    this.#received = this.#storage.subarray(0, end);
+  }
+
   #parse(hasEnded: boolean): void {
     try {
       // Such bytes, as of a proxy's 408, would be taken for the response to the next request.
@@ -59,6 +73,7 @@ export class Connection {
       this.#pending.resolve(response);
       this.#pending = undefined;
       this.#received = NOTHING;
+      this.#storage = NOTHING;
       if (!response.isReusable) this.close();
     } catch (error) {
       this.close(error);

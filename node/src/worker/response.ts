@@ -20,6 +20,9 @@ const FIELD_LINE = new RegExp(`^${TOKEN}:${TEXT}*$`);
 const FOLDED_LINE = new RegExp(`^[ \\t]${TEXT}*$`);
 const CHUNK_LINE = new RegExp(`^[\\da-fA-F]+(?:${EXTENSION})*$`);
 
+const CR = 0x0d;
+const LF = 0x0a;
+
 /** By their names in lower case. The values of a repeated field are joined by commas. */
 type Fields = Map<string, string>;
 
@@ -117,15 +120,12 @@ function readChunks(reader: Reader): string | undefined {
 /** Each read returns `undefined` if its bytes have not arrived yet. */
 class Reader {
   readonly #bytes: Buffer;
-  /** One character for each byte. */
-  readonly #text: string;
   #offset = 0;
   /** Where the lines since the last content must end. */
   #limit = MAX_HEAD_BYTES;
 
   constructor(bytes: Buffer) {
     this.#bytes = bytes;
-    this.#text = bytes.toString("latin1");
   }
 
   get remaining(): number {
@@ -134,18 +134,18 @@ class Reader {
 
   /** Throws as soon as the next bytes cannot be `prefix`, as a line end may never come. */
   expect(prefix: string, part: string): void {
-    const next = this.#text.slice(this.#offset, this.#offset + prefix.length);
+    const next = this.#bytes.toString("latin1", this.#offset, this.#offset + prefix.length);
     if (!prefix.startsWith(next)) throw malformed(part);
   }
 
   line(): string | undefined {
     const start = this.#offset;
-    const end = this.#text.indexOf("\n", start);
-    if ((end < 0 ? this.#text.length : end) > this.#limit) throw malformed("header");
+    const end = this.#bytes.indexOf(LF, start);
+    if ((end < 0 ? this.#bytes.length : end) > this.#limit) throw malformed("header");
     if (end < 0) return undefined;
-    if (end === start || this.#text[end - 1] !== "\r") throw malformed("line end");
+    if (end === start || this.#bytes[end - 1] !== CR) throw malformed("line end");
     this.#offset = end + 1;
-    return this.#text.slice(start, end - 1);
+    return this.#bytes.toString("latin1", start, end - 1);
   }
 
   take(length: number): Buffer | undefined {

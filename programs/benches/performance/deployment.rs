@@ -57,6 +57,8 @@ pub(crate) struct Plan {
     pub(crate) has_tls: bool,
     /// Whether the servers reach each other through proxies.
     pub(crate) has_proxies: bool,
+    /// Whether each server has an admin listener and the HTTP API.
+    pub(crate) has_http: bool,
     /// Further options of `lockd`.
     pub(crate) options: Vec<String>,
 }
@@ -69,6 +71,7 @@ impl Plan {
             host: Ipv4Addr::LOCALHOST,
             has_tls: false,
             has_proxies: false,
+            has_http: false,
             options: Vec::new(),
         }
     }
@@ -85,7 +88,10 @@ impl Plan {
                 proxies.push(Proxy::start(address.clone()).await.expect("a free port"));
             }
         }
+        let listeners = 0..ports.len() * usize::from(self.has_http);
         let mut deployment = Deployment {
+            admin: listeners.clone().map(reserve).collect(),
+            http: listeners.map(reserve).collect(),
             plan: self,
             servers,
             proxies,
@@ -105,6 +111,9 @@ pub(crate) struct Deployment {
     pub(crate) servers: Servers,
     pub(crate) proxies: Vec<Proxy>,
     pub(crate) network: Arc<dyn Network>,
+    /// The ports of each server's admin listener and HTTP API, if it has them.
+    pub(crate) admin: Vec<Reserved>,
+    pub(crate) http: Vec<Reserved>,
     processes: Vec<Process>,
     directory: TempDir,
     _ports: Vec<Reserved>,
@@ -146,6 +155,16 @@ impl Deployment {
                 .arg(format!("--advertise={}", advertised.addresses()[server])),
         };
         lockd.arg(format!("--listen={}", self.servers.addresses()[server]));
+        lockd.args(
+            self.admin
+                .get(server)
+                .map(|it| format!("--admin={}", it.addr())),
+        );
+        lockd.args(
+            self.http
+                .get(server)
+                .map(|it| format!("--http={}", it.addr())),
+        );
         lockd.args(&self.plan.options);
         lockd.args((!self.plan.has_tls).then_some("--tls=off"));
         self.add_tls(&mut lockd, &self.plan.host.to_string());

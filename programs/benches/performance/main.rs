@@ -13,6 +13,7 @@ mod mutex;
 mod observers;
 mod process;
 mod state;
+mod sweep;
 
 use std::time::{Duration, Instant};
 
@@ -32,6 +33,7 @@ const PARTS: &[&str] = &[
     "fleet",
     "observers",
     "jobs",
+    "sweep",
 ];
 
 /// Measures lockservice on real processes.
@@ -72,7 +74,7 @@ impl Common {
 
 #[derive(Debug, Subcommand)]
 enum Part {
-    /// Throughput, latency and CPU time against Redis, PostgreSQL, etcd and another release
+    /// Throughput, latency and CPU time against other systems and another release
     Compare(compare::Options),
     /// How well many tasks use one lock, with and without handing it over locally
     Mutex(mutex::Options),
@@ -86,6 +88,8 @@ enum Part {
     Observers(observers::Options),
     /// How long the commands of `lockc jobs` take with many records
     Jobs(jobs::Options),
+    /// Each feature through each interface, at growing sizes; prints what is out of line
+    Sweep(sweep::Options),
     #[command(hide = true)]
     Holders,
 }
@@ -101,6 +105,7 @@ async fn main() {
         Some(Part::Fleet(options)) => fleet::measure(&common, &options).await,
         Some(Part::Observers(options)) => observers::measure(&common, &options).await,
         Some(Part::Jobs(options)) => jobs::measure(&common, &options).await,
+        Some(Part::Sweep(options)) => sweep::measure(&common, &options).await,
         Some(Part::Holders) => fleet::holders::serve().await,
         None => {
             for part in PARTS {

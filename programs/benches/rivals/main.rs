@@ -11,6 +11,7 @@ mod floor;
 mod limits;
 mod postgres;
 mod redis;
+mod zookeeper;
 
 use std::error::Error;
 use std::io;
@@ -53,6 +54,7 @@ fn main() -> Fallible<()> {
             "postgres" => load.run(postgres::connect(address, load).await?).await,
             "redis" => load.run(redis::connect(address, load, 0).await?).await,
             "redis-wait" => load.run(redis::connect(address, load, 1).await?).await,
+            "zookeeper" => load.run(zookeeper::connect(address, load).await?).await,
             _ => Err(format!("unknown system {system}").into()),
         }
     })

@@ -6,10 +6,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::Instant;
 
 use super::acquire::{AcquireTerms, TimedRequest};
-use super::guard::{LockGuard, LockGuards, TryAcquired, any_lost};
+use super::guard::{LockGuard, LockGuards, TryAcquired};
 use crate::clerk::error::{AcquireError, Unavailable};
 use crate::clerk::{Clerk, checked};
 use crate::service::LockMode;
@@ -131,12 +132,20 @@ impl AllRequest {
     pub async fn acquire(self) -> Result<LockGuards, AcquireError> {
         let mut request = self.terms.begin(self.clerk)?.for_all();
         let mut guards = Vec::new();
+        let mut losses = FuturesUnordered::new();
         let mut names = self.names?;
         while let Some(name) = names.pop_first() {
             request.later_locks = names.len().try_into().unwrap_or(u16::MAX);
             let begun = Instant::now();
-            let guard = next(&request, &name, &guards).await;
-            guards.push(guard.map_err(|error| true_cause(&request, &guards, begun, error))?);
+            let acquired = tokio::select! {
+                biased;
+                Some(Some(reason)) = losses.next() => Err(AcquireError::from(reason)),
+                guard = request.acquire(&name) => guard,
+            };
+            let guard = acquired.map_err(|error| true_cause(&request, &guards, begun, error))?;
+            let view = guard.acquisition.view();
+            losses.push(async move { view.lost().await });
+            guards.push(guard);
         }
         all_held(guards)
     }
@@ -167,19 +176,6 @@ impl AllRequest {
             }
         }
         all_held(guards).map(TryAcquired::Acquired)
-    }
-}
-
-/// Acquires one more lock while the earlier ones are `held`.
-async fn next(
-    request: &TimedRequest,
-    name: &LockName,
-    held: &[LockGuard],
-) -> Result<LockGuard, AcquireError> {
-    tokio::select! {
-        biased;
-        reason = any_lost(held) => Err(reason.into()),
-        guard = request.acquire(name) => guard,
     }
 }
 

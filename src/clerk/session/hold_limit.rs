@@ -14,7 +14,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::LeasedSession;
@@ -31,6 +31,9 @@ pub(in crate::clerk) struct HoldLimit {
     time: Duration,
     /// None while the time does not count.
     deadline: watch::Sender<Option<Instant>>,
+    /// Held by the one timer that watches the deadline, so that a grant does not wake the timers of
+    /// all earlier locks.
+    watching: Arc<Semaphore>,
 }
 
 impl HoldLimit {
@@ -38,6 +41,7 @@ impl HoldLimit {
         Self {
             time: time.min(LONGEST),
             deadline: watch::Sender::new(None),
+            watching: Arc::new(Semaphore::new(1)),
         }
     }
 
@@ -78,6 +82,7 @@ impl HoldLimit {
     }
 
     async fn reached(&self, session: &LeasedSession) {
+        let _watching = self.watching.acquire().await;
         let mut changes = self.deadline.subscribe();
         while !self.is_reached() {
             if let Some(deadline) = self.deadline() {

@@ -14,6 +14,12 @@ impl<K> Default for Deadlines<K> {
     }
 }
 
+impl<K: Ord> FromIterator<(Now, K)> for Deadlines<K> {
+    fn from_iter<I: IntoIterator<Item = (Now, K)>>(deadlines: I) -> Self {
+        Self(deadlines.into_iter().collect())
+    }
+}
+
 impl<K> Deadlines<K> {
     pub(super) const fn new() -> Self {
         Self(BTreeSet::new())

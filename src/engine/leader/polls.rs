@@ -120,7 +120,6 @@ impl<T> Polls<T> {
     }
 
     /// The revision from which the waiting poll of a session asks.
-    #[cfg(test)]
     pub(super) fn revision_of(&self, session: SessionId) -> Option<Revision> {
         let (_, poll) = self.waiting.get(&session)?;
         Some(poll.request.since)

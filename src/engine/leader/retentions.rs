@@ -3,7 +3,7 @@
 //! Like the [lease timers](super::leases), these timers are not replicated; a replicated command
 //! releases the lock. At intervals a command replicates the remaining time, and a new leader counts
 //! from there. So a retention never ends early, and a failover extends it by at most one interval.
-//! A leader that hands over first replicates all remaining times.
+//! A leader that hands over first replicates the remaining times that matter most.
 //!
 //! Records of jobs are many and long, and ending late does them no harm. So their interval is up
 //! to an hour, and one that is kept forever has no timer. [`Lifetime`] says how they outlast
@@ -34,6 +34,10 @@ const LONGEST_STEP: Duration = Duration::from_secs(50);
 
 /// The longest such interval for a record. An hour: records end even if no leader lasts a day.
 const LONGEST_RECORD_STEP: Duration = Duration::from_hours(1);
+
+/// The most retentions that a handover replicates. Their commands must commit well within an
+/// election timeout, or holders could lose their locks.
+const MAX_CHECKPOINTED: usize = 10_000;
 
 /// The retentions that this leader knows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -66,6 +70,12 @@ impl RetentionTimer {
         Self { ends, due, record }
     }
 
+    /// Starts a timer with the replicated time, if the lock is retained and not kept forever.
+    fn of(token: Token, machine: &Machine, now: Now) -> Option<Self> {
+        let (left, record) = machine.time_left(token)?;
+        (record != Some(Lifetime::FOREVER)).then(|| Self::new(now.after(left), record, now))
+    }
+
     /// The command that replicates the remaining time.
     fn elapse(&self, token: Token, now: Now) -> Command {
         let left = self.ends.since(now);
@@ -76,6 +86,18 @@ impl RetentionTimer {
 }
 
 impl Retentions {
+    /// Starts the timers of a new leader. Nothing is served meanwhile, so the trees are built from
+    /// sorted lists, which is several times faster than inserting.
+    pub(super) fn new(machine: &Machine, now: Now) -> Self {
+        let timer = |(token, _)| Some((token, RetentionTimer::of(token, machine, now)?));
+        let timers: BTreeMap<_, _> = machine.retentions().filter_map(timer).collect();
+        Self {
+            deadlines: timers.iter().map(|(token, it)| (it.due, *token)).collect(),
+            timers,
+            ..Self::default()
+        }
+    }
+
     pub(super) fn assert_invariants(&self) {
         let timers = self.timers.len();
         let deadlines = self.deadlines.len();
@@ -84,12 +106,13 @@ impl Retentions {
 
     /// Starts or restarts a timer with the replicated time, or ends it if there is none.
     pub(super) fn begin(&mut self, token: Token, machine: &Machine, now: Now) {
-        match (machine.time_left(token), machine.record_lifetime(token)) {
-            (None, _) | (_, Some(Lifetime::FOREVER)) => self.end(token),
-            (Some(left), record) => self.start(token, left, record, now),
+        self.end(token);
+        if let Some(timer) = RetentionTimer::of(token, machine, now) {
+            self.insert(token, timer);
         }
     }
 
+    #[cfg(test)]
     fn start(&mut self, token: Token, left: Duration, record: Option<Lifetime>, now: Now) {
         self.end(token);
         self.insert(token, RetentionTimer::new(now.after(left), record, now));
@@ -163,22 +186,28 @@ impl Retentions {
         commands
     }
 
-    /// Returns the commands that replicate the remaining time of all retentions that have not
-    /// ended.
+    /// Returns the commands that replicate the remaining time of retentions that have not ended.
+    /// If there are too many, retained locks come before records, and the soonest end first. The
+    /// others end late, as after a failover.
     pub(super) fn checkpoint(&self, now: Now, machine: &Machine) -> Vec<Command> {
         let changing = self.changing(machine);
-        let timers = self.timers.iter();
-        let running = timers.filter(|(token, it)| now < it.ends && !changing.contains(token));
-        let commands = running.map(|(token, timer)| timer.elapse(*token, now));
-        commands.collect()
+        let mut running: Vec<_> = self.timers.iter().collect();
+        running.retain(|(token, it)| now < it.ends && !changing.contains(token));
+        if running.len() > MAX_CHECKPOINTED {
+            running.select_nth_unstable_by_key(MAX_CHECKPOINTED, |(token, timer)| {
+                (timer.record.is_some(), timer.ends, **token)
+            });
+            running.truncate(MAX_CHECKPOINTED);
+        }
+        let elapse = |(token, timer): (&Token, &RetentionTimer)| timer.elapse(*token, now);
+        running.into_iter().map(elapse).collect()
     }
 
     /// Makes a retention end at `now`.
     #[cfg(test)]
     pub(super) fn end_now(&mut self, token: Token, now: Now) {
         if self.timers.contains_key(&token) {
-            self.end(token);
-            self.insert(token, RetentionTimer::new(now, None, now));
+            self.start(token, Duration::ZERO, None, now);
         }
     }
 
@@ -265,6 +294,29 @@ mod tests {
         let over = (TOKEN, Retention::ZERO);
         assert_eq!(take(&mut retentions, at(116)), Some(over));
         assert_eq!(retentions, Retentions::default());
+    }
+
+    #[test]
+    fn a_checkpoint_is_limited_to_retained_locks_and_the_records_that_end_first() {
+        let mut retentions = Retentions::default();
+        let day = Duration::from_hours(24);
+        let record = Lifetime::new(day);
+        for token in 1..=15_000 {
+            retentions.start(
+                Token(token),
+                Duration::from_secs(15_001 - token),
+                record,
+                at(0),
+            );
+        }
+        retentions.start(Token(0), day, None, at(0));
+        let commands = retentions.checkpoint(at(0), &Machine::default());
+        let token = |command| match command {
+            Command::Elapse { token, .. } => token.0,
+            other => panic!("{other:?}"),
+        };
+        let tokens: BTreeSet<_> = commands.into_iter().map(token).collect();
+        assert!(tokens.into_iter().eq([0].into_iter().chain(5_002..=15_000)));
     }
 
     #[test]

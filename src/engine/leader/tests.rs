@@ -205,7 +205,7 @@ impl Engine {
     }
 
     fn notified_polls(&mut self) -> Vec<Result<Answer, Refusal>> {
-        let polls = self.leader.take_notified_polls();
+        let polls = self.leader.take_notified_polls(&self.machine);
         let answer = |poll: &Poll<()>| poll_answer(&self.machine, view(), poll.request);
         polls.iter().map(answer).collect()
     }
@@ -235,6 +235,24 @@ fn an_expired_session_is_not_renewed_and_its_poll_waits_for_the_outcome() {
     assert_eq!(engine.expire(at(11)), [], "it is given up once");
     assert_eq!(engine.apply(at(12), expire), Ok(Answer::Done));
     assert_eq!(engine.notified_polls(), [Err(Refusal::UnknownSession)]);
+}
+
+#[test]
+fn a_poll_keeps_waiting_if_a_later_command_has_removed_its_notification() {
+    let (mut engine, [holder, waiter]) = Engine::new();
+    for session in [holder, waiter] {
+        engine.park(at(0), session);
+        let acquire = engine.acquire(session);
+        engine.run(at(0), &acquire).expect("an answer");
+    }
+    let release = Request::Release {
+        id: engine.call_id(holder),
+        acquired: Seq(0),
+    };
+    engine.run(at(0), &release).expect("an answer");
+    assert_eq!(engine.notified_polls().len(), 1);
+    let waits = |session| engine.leader.revision_of_poll(session).is_some();
+    assert_eq!([holder, waiter].map(waits), [true, false]);
 }
 
 #[test]

@@ -204,3 +204,35 @@ fn a_deadlock_is_confirmed_if_the_tokens_are_unchanged() {
     assert!(!without.is_deadlock() && without.stands(&[]));
     assert_eq!(without.deadlock_set().count(), 0);
 }
+
+fn sessions_of(cycles: &[Vec<CycleEdge>]) -> Vec<Vec<u64>> {
+    let sessions = |cycle: &Vec<CycleEdge>| cycle.iter().map(|it| it.who.session.0).collect();
+    cycles.iter().map(sessions).collect()
+}
+
+#[test]
+fn a_session_that_leads_to_one_cycle_may_be_in_another() {
+    let locks = [
+        lock("a", &[(1, 10)], &[2]),
+        lock("b", &[(2, 11)], &[1]),
+        lock("c", &[(3, 12)], &[4, 1]),
+        lock("d", &[(4, 13)], &[3]),
+    ];
+    assert_eq!(sessions_of(&deadlocks(&locks)), [[3, 4], [1, 2]]);
+}
+
+/// A quadratic search would take hours.
+#[test]
+fn large_graphs_are_searched_in_one_pass() {
+    const LOCKS: u64 = 30_000;
+    let all = |lock: &dyn Fn(u64, &str) -> LockInfo| -> Vec<_> {
+        (0..LOCKS).map(|it| lock(it, &it.to_string())).collect()
+    };
+    let partitions = all(&|it, name| lock(name, &[(it % 3, it)], &[(it + 1) % 3, (it + 2) % 3]));
+    assert_eq!(deadlocks(&partitions).len(), 1);
+    assert!(graph(&partitions, "0").stands(&partitions));
+    let chain = all(&|it, name| lock(name, &[(it + 1, it)], &[it]));
+    assert_eq!(deadlocks(&chain).len(), 0);
+    let ring = all(&|it, name| lock(name, &[((it + 1) % LOCKS, it)], &[it]));
+    assert_eq!(deadlocks(&ring)[0].len() as u64, LOCKS);
+}

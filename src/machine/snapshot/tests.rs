@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::*;
 use crate::config::{CALL_WINDOW, MAX_BROKEN, MAX_PAYLOAD_BYTES};
-use crate::machine::owned::{AcquireRequest, Grant};
+use crate::machine::queue_entry::{AcquireRequest, Grant};
 use crate::machine::tests::{ALICE, BOB, Caller, name, open};
 use crate::machine::{Command, Outcome};
 use crate::service::{AcquireOptions, Acquired, CallId, LockMode, Revision, SessionTerms, Verb};
@@ -477,4 +477,52 @@ fn a_repeated_entry_or_retention_and_a_retention_without_its_grant_are_malformed
             Err(SnapshotError::Malformed)
         );
     }
+}
+
+#[test]
+fn retained_locks_leave_little_work_for_the_last_chunk() {
+    const LOCKS: usize = 2_000;
+    let mut machine = Machine::default();
+    let (client, session) = longest_session(&mut machine, 0);
+    let id = |seq| CallId {
+        client,
+        session,
+        seq: Seq(seq),
+        first_incomplete: Seq(seq - seq % 3),
+    };
+    let options = AcquireOptions {
+        mode: LockMode::Exclusive,
+        waits: false,
+    };
+    for (seq, width) in (0..).step_by(3).zip((5..200).cycle()).take(LOCKS) {
+        let acquired = Seq(seq);
+        for command in [
+            Command::Acquire {
+                id: id(seq),
+                name: name(&format!("{seq:0>width$}")),
+                options,
+            },
+            Command::Retain {
+                id: id(seq + 1),
+                acquired,
+                retention: Retention::new(Lease::MIN).expect("a retention"),
+            },
+            Command::Release {
+                id: id(seq + 2),
+                acquired,
+            },
+        ] {
+            machine.apply(&command, ServerId::A);
+        }
+    }
+    assert_eq!(machine.retained(), LOCKS as u64);
+    let mut chunks = chunks(machine.snapshot(), SMALL);
+    let last = chunks.pop().expect("a chunk");
+    let mut receiver = SnapshotReceiver::new();
+    for chunk in chunks {
+        assert_eq!(receiver.add(chunk), Ok(None));
+    }
+    let early = receiver.early.len();
+    assert!((1..LOCKS / 20).contains(&early), "{early}");
+    assert_eq!(receiver.add(last), Ok(Some(machine)));
 }

@@ -87,6 +87,7 @@ fn label(system: &str) -> &str {
         "redis" => "Redis",
         "redis-wait" => "Redis with a replica",
         "postgres" => "PostgreSQL",
+        "zookeeper" => "ZooKeeper",
         other => other,
     }
 }

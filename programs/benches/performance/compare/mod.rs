@@ -25,15 +25,18 @@ const MAX_SPREAD: f64 = 1.5;
 /// The minimum length of a round. Shorter rounds mostly measure the host's scheduler.
 const SHORTEST_ROUND: Duration = Duration::from_secs(2);
 
+/// How long ZooKeeper runs each of three loads before it is measured.
+const JVM_WARM_UP: Duration = Duration::from_secs(20);
+
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
     /// Tasks per connection, and connections, such as 64x1; or waiters for one lock, such as 16w
     #[arg(long, value_delimiter = ',')]
-    #[arg(default_value = "1x1,16w,1x8,1x64,64x1,256x1")]
+    #[arg(default_value = "1x1,16w,2w,1x8,1x64,64x1,256x1")]
     load: Vec<Load>,
     /// What to compare with, beside the floor; without a value, nothing
     #[arg(long, value_delimiter = ',', num_args = 0..)]
-    #[arg(default_value = "redis,redis-wait,postgres,etcd")]
+    #[arg(default_value = "redis,redis-wait,postgres,etcd,zookeeper")]
     against: Vec<Opponent>,
     /// Measure the lockd and lockc in this directory. Those that `cargo bench` builds have the
     /// features of the tests, such as Tokio's pausable clock
@@ -76,6 +79,8 @@ enum Opponent {
     Postgres,
     /// Three members of etcd, against the cluster
     Etcd,
+    /// Three servers of ZooKeeper, against the cluster
+    Zookeeper,
     /// The same engine with TLS
     Tls,
     /// The pair with `--busy-poll 500us`
@@ -124,7 +129,7 @@ pub(crate) async fn measure(common: &Common, options: &Options) {
     let mut bars = Vec::new();
     let mut noise = 1.0_f64;
     for engine in &common.engine {
-        let systems = start(*engine, options, &clients).await;
+        let systems = start(*engine, common, options, &clients).await;
         println!(
             "| load | system | calls/s | p50, us | p99, us | longest, us \
              | server CPU per call, us | client CPU per call, us |\n{}|",
@@ -192,7 +197,12 @@ pub(crate) async fn measure(common: &Common, options: &Options) {
 }
 
 /// Starts the engine, which comes first, and what it is compared with.
-async fn start(engine: Engine, options: &Options, clients: &Path) -> Vec<(String, System)> {
+async fn start(
+    engine: Engine,
+    common: &Common,
+    options: &Options,
+    clients: &Path,
+) -> Vec<(String, System)> {
     let mut systems = vec![(name(&engine), System::ours(options.plan(engine)).await)];
     for opponent in &options.against {
         let started = match (opponent, engine) {
@@ -207,6 +217,10 @@ async fn start(engine: Engine, options: &Options, clients: &Path) -> Vec<(String
                 Ok(System::ours(plan).await)
             }
             (Opponent::Etcd, Engine::Cluster) => Rival::etcd().await.map(System::Rival),
+            (Opponent::Zookeeper, Engine::Cluster) => {
+                let warm_up = common.scale(JVM_WARM_UP, Duration::from_millis(100));
+                Rival::zookeeper(clients, warm_up).await.map(System::Rival)
+            }
             (Opponent::Tls, _) => {
                 let mut plan = options.plan(engine);
                 plan.has_tls = true;

@@ -24,6 +24,10 @@ const GOPATH: &str = "/usr/share/gocode";
 /// Where Debian puts each version of the PostgreSQL server.
 const POSTGRES: &str = "/usr/lib/postgresql";
 
+/// Debian's ZooKeeper, and a logger that prints to stderr.
+const ZOOKEEPER: &str = "/usr/share/java/zookeeper.jar";
+const ZOOKEEPER_LOGGER: &str = "/usr/share/java/slf4j-simple.jar";
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Floor,
@@ -31,6 +35,7 @@ enum Kind {
     Redis,
     RedisWait,
     Etcd,
+    ZooKeeper,
 }
 
 pub(super) struct Rival {
@@ -143,6 +148,50 @@ impl Rival {
         Ok(etcd)
     }
 
+    /// Starts three servers of Debian's ZooKeeper, and runs each load for `warm_up`, so that the
+    /// JVMs have compiled their code. Returns what is not installed.
+    pub(super) async fn zookeeper(clients: &Path, warm_up: Duration) -> Result<Self, String> {
+        let jar = fs::canonicalize(ZOOKEEPER).map_err(|_| "Debian's zookeeper is not installed")?;
+        println!("{}", jar.display());
+        let mut zookeeper = Self::new(Kind::ZooKeeper, clients.to_owned(), 9);
+        let ports: Vec<_> = zookeeper.ports.iter().map(|it| port(it.addr())).collect();
+        let (ports, _) = ports.as_chunks::<3>();
+        let mut config = "tickTime=2000\ninitLimit=10\nsyncLimit=5\nmaxClientCnxns=0\n\
+                          admin.enableServer=false\n"
+            .to_owned();
+        let mut endpoints = Vec::new();
+        for (id, [client, quorum, election]) in (1..).zip(ports) {
+            let server = format!("server.{id}=127.0.0.1:{quorum}:{election};127.0.0.1:{client}\n");
+            config.push_str(&server);
+            endpoints.push(format!("127.0.0.1:{client}"));
+        }
+        zookeeper.endpoints = endpoints.join(",");
+        for id in 1..=ports.len() {
+            let data = zookeeper.directory.path().join(id.to_string());
+            let file = data.join("zoo.cfg");
+            fs::create_dir(&data).expect("a directory");
+            fs::write(data.join("myid"), id.to_string()).expect("a file");
+            fs::write(&file, format!("{config}dataDir={}", data.display())).expect("a file");
+            let mut java = command("java");
+            java.args(["-cp", &format!("{ZOOKEEPER_LOGGER}:{ZOOKEEPER}")]);
+            zookeeper.start(
+                java.arg("org.apache.zookeeper.server.quorum.QuorumPeerMain")
+                    .arg(file),
+            );
+        }
+        for server in 0..ports.len() {
+            zookeeper.wait_for_log(server, "ing - broadcast").await;
+        }
+        let span = Span {
+            warm_up: Duration::ZERO,
+            measured: warm_up,
+        };
+        for load in ["1x64", "16w", "1x1"] {
+            output(&mut zookeeper.clients(load.parse()?, span))?;
+        }
+        Ok(zookeeper)
+    }
+
     fn new(kind: Kind, client: PathBuf, ports: usize) -> Self {
         let reserve = |_| Reserved::tcp().expect("a free port");
         let ports: Vec<_> = (0..ports).map(reserve).collect();
@@ -178,7 +227,7 @@ impl Rival {
         match self.kind {
             Kind::Floor => load.tasks == 1 && !load.is_contended,
             Kind::Postgres => load.tasks == 1,
-            Kind::Redis | Kind::RedisWait | Kind::Etcd => true,
+            Kind::Redis | Kind::RedisWait | Kind::Etcd | Kind::ZooKeeper => true,
         }
     }
 
@@ -208,6 +257,7 @@ impl Rival {
             Kind::Postgres => Some("postgres"),
             Kind::Redis => Some("redis"),
             Kind::RedisWait => Some("redis-wait"),
+            Kind::ZooKeeper => Some("zookeeper"),
             Kind::Etcd => None,
         });
         client.arg(&self.endpoints);

@@ -1,0 +1,67 @@
+//! Times each feature at three sizes, and flags a cost per item that triples.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use tokio::time::timeout;
+
+use super::Run;
+use super::client::{Client, Interface};
+use super::features::{Feature, TABLE};
+use super::stalls::{self, StallMeter};
+use crate::name;
+
+/// The factor by which the cost of an item must not exceed that at a smaller size.
+const MAX_GROWTH: f64 = 3.0;
+
+/// The stated limit of one Node client's holders of a lock. Further ones wait.
+const MAX_NODE_HOLDERS: usize = 1_000;
+
+/// A feature that takes longer is given up, so that the sweep ends.
+const PATIENCE: Duration = Duration::from_mins(2);
+
+pub(super) async fn sweep(run: &mut Run<'_>) {
+    let selected = &run.options.feature;
+    for (state, sizes, features) in TABLE {
+        let mut features = features.to_vec();
+        features.retain(|it| selected.is_empty() || selected.contains(it));
+        let sizes = run.common.scale::<&[usize]>(sizes, &[6]);
+        let mut cheapest = BTreeMap::new();
+        for &size in sizes.iter().filter(|_| !features.is_empty()) {
+            let deployment = run.deploy().await;
+            let prepared = state.prepare(&deployment, size).await;
+            for feature in &features {
+                for interface in run.interfaces {
+                    if (*feature, *interface) == (Feature::Share, Interface::Node)
+                        && size > MAX_NODE_HOLDERS
+                    {
+                        continue;
+                    }
+                    let mut client = Client::start(*interface, &deployment, run).await;
+                    let meter = StallMeter::start(&deployment);
+                    let begun = Instant::now();
+                    let has_feature = timeout(PATIENCE, client.run(*feature, size)).await;
+                    let took = begun.elapsed();
+                    let stall = meter.longest();
+                    if has_feature == Ok(false) {
+                        continue;
+                    }
+                    let subject = format!("{} by {}", name(feature), name(interface));
+                    let each = took.as_secs_f64() * 1e6 / size as f64;
+                    let least = cheapest.entry(subject.clone()).or_insert(each);
+                    *least = each.min(*least);
+                    let growth = each / *least;
+                    let grown = (growth >= MAX_GROWTH)
+                        .then(|| format!("each item costs {growth:.1} times as much"));
+                    let given_up = has_feature.is_err().then(|| "it does not end".to_owned());
+                    run.report(
+                        &format!("{subject}, {size} items"),
+                        &format!("{took:.2?}, {each:.1} us each; longest stall {stall:.0?}"),
+                        [given_up, grown, stalls::flag(stall)].into_iter().flatten(),
+                    );
+                }
+            }
+            prepared.clerk.close().await;
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! Finds the longest step that holds a server's thread, by asking `/livez` again and again.
+
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use lockservice::transport::Addr;
+use tokio::runtime::Builder;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use super::http::Connection;
+use crate::deployment::Deployment;
+
+const INTERVAL: Duration = Duration::from_millis(10);
+
+/// A longer step is out of line.
+const LONGEST_STEP: Duration = Duration::from_millis(250);
+
+/// Probes all servers from a thread of its own, so that the load in this process delays no probe.
+pub(super) struct StallMeter {
+    thread: JoinHandle<Duration>,
+    stop: CancellationToken,
+}
+
+impl StallMeter {
+    pub(super) fn start(deployment: &Deployment) -> Self {
+        let addresses: Vec<_> = deployment
+            .admin
+            .iter()
+            .map(|it| it.addr().clone())
+            .collect();
+        let stop = CancellationToken::new();
+        let stopped = stop.clone();
+        let thread = thread::spawn(move || {
+            let runtime = Builder::new_current_thread().enable_all().build();
+            let probes = join_all(addresses.iter().map(|it| slowest_probe(it, &stopped)));
+            let slowest = runtime.expect("a runtime").block_on(probes);
+            slowest.into_iter().max().unwrap_or_default()
+        });
+        Self { thread, stop }
+    }
+
+    pub(super) fn longest(self) -> Duration {
+        self.stop.cancel();
+        self.thread.join().expect("no probe panics")
+    }
+}
+
+/// A server that is down refuses the connection at once, and so counts as no stall.
+async fn slowest_probe(address: &Addr, stop: &CancellationToken) -> Duration {
+    let mut slowest = Duration::ZERO;
+    let mut connection = None;
+    while !stop.is_cancelled() {
+        let asked = Instant::now();
+        if connection.is_none() {
+            connection = Connection::open(address).await.ok();
+        }
+        if let Some(open) = &mut connection
+            && open.send("GET /livez", "").await.is_err()
+        {
+            connection = None;
+        }
+        slowest = slowest.max(asked.elapsed());
+        sleep(INTERVAL).await;
+    }
+    slowest
+}
+
+pub(super) fn flag(stall: Duration) -> Option<String> {
+    (stall > LONGEST_STEP).then(|| format!("a server stalls for {stall:.2?}"))
+}
