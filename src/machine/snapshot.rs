@@ -248,8 +248,8 @@ pub struct SnapshotReceiver {
     header: Option<Header>,
     next: u32,
     machine: Machine,
-    /// The retained locks that arrived before their queue entries. They are few, as they only fill
-    /// the ends of chunks.
+    /// The retained locks that arrived before their queue entries. Those only fill the end of a
+    /// chunk that has no room for the next queue entry.
     early: Vec<Token>,
 }
 
