@@ -256,6 +256,15 @@ impl TryFrom<Token> for i64 {
     }
 }
 
+/// For a token that is read from a signed column of a database. A negative number is no token.
+impl TryFrom<i64> for Token {
+    type Error = std::num::TryFromIntError;
+
+    fn try_from(number: i64) -> Result<Self, Self::Error> {
+        number.try_into().map(Self)
+    }
+}
+
 impl Token {
     /// The highest number above which an operator can raise tokens. It leaves 10^15 numbers below
     /// 2^53, up to which JSON parsers are exact.
@@ -316,6 +325,8 @@ impl From<SystemTime> for UnixTime {
 }
 
 /// How long a session lives without a renewal: 100 milliseconds to an hour, in whole milliseconds.
+///
+/// Its serde form is the number of milliseconds, so `10000` is ten seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "u32", into = "u32")]
 pub struct Lease(NonZeroU32);
@@ -505,6 +516,8 @@ mod tests {
         let token = Token::new(1_795_577_617_491_901);
         assert_eq!(u64::from(token), 1_795_577_617_491_901);
         assert_eq!(Token::new(u64::from(token)), token);
+        assert_eq!(i64::try_from(token).and_then(Token::try_from), Ok(token));
+        Token::try_from(-1_i64).expect_err("negative");
     }
 
     #[test]

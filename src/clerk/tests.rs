@@ -3,6 +3,7 @@
 mod acquire;
 mod dials;
 mod discovery;
+mod events;
 mod failover;
 mod fake;
 mod fallback;

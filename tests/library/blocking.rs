@@ -48,6 +48,7 @@ impl Fixture {
 fn a_thread_without_a_runtime_locks_acquires_and_sees() {
     let fixture = Fixture::start();
     let clerk = Clerk::connect(fixture.servers()).expect("a server answers");
+    assert_eq!(clerk.ping(), Ok(()));
     assert!(clerk.lock("plain").expect("an answer"));
     assert!(clerk.unlock("plain".to_owned()).expect("an answer"));
 

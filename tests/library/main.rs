@@ -24,9 +24,12 @@ mod names;
 mod overload;
 mod owned;
 mod partitions;
+mod ping;
 mod read_index;
 mod recording;
 mod round_trips;
+#[cfg(unix)]
+mod shards_example;
 mod short_calls;
 #[cfg(unix)]
 mod shutdown_example;

@@ -2,7 +2,7 @@
 //! not its work. Neither does SIGTERM.
 //!
 //! With `lockd dev` running, start it by `cargo run`, and send
-//! `curl -X POST localhost:3000/accounts/7/settle`.
+//! `curl -X POST localhost:3000/accounts/7/settle`. `/readyz` says whether it can take locks.
 
 mod database;
 #[cfg(test)]
@@ -14,10 +14,11 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use axum::routing::post;
+use axum::routing::{get, post};
 use lockservice::{Clerk, ClerkBuilder, LockGuard};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -66,8 +67,20 @@ async fn settle(State(app): State<App>, Path(account): Path<u64>) -> StatusCode 
     }
 }
 
+/// Answers a readiness probe within its default timeout in Kubernetes, which is a second.
+async fn ready(State(app): State<App>) -> (StatusCode, String) {
+    let cause = match timeout(Duration::from_millis(900), app.clerk.ping()).await {
+        Ok(Ok(())) => return (StatusCode::OK, "ready".to_owned()),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "the lock servers did not answer in time".to_owned(),
+    };
+    (StatusCode::SERVICE_UNAVAILABLE, cause)
+}
+
 async fn serve(app: App, listener: TcpListener, stop: CancellationToken) -> io::Result<()> {
-    let router = Router::new().route("/accounts/{account}/settle", post(settle));
+    let router = Router::new()
+        .route("/accounts/{account}/settle", post(settle))
+        .route("/readyz", get(ready));
     axum::serve(listener, router.with_state(app.clone()))
         .with_graceful_shutdown(stop.cancelled_owned())
         .await?;

@@ -7,7 +7,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::{JoinHandle, JoinSet};
-use tokio::time::{interval, timeout};
+use tokio::time::interval;
 
 use super::*;
 use crate::database::DISK_QUEUE;
@@ -64,8 +64,12 @@ impl Site {
 }
 
 async fn request(address: SocketAddr) -> TcpStream {
+    begin(address, "POST /accounts/7/settle").await
+}
+
+async fn begin(address: SocketAddr, line: &str) -> TcpStream {
     let mut stream = TcpStream::connect(address).await.expect("it listens");
-    let head = "POST /accounts/7/settle HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n";
+    let head = format!("{line} HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n");
     stream.write_all(head.as_bytes()).await.expect("it is open");
     stream
 }
@@ -201,4 +205,22 @@ async fn under_overload_no_request_runs_into_its_deadline() {
     assert!(statuses.iter().all(Result::is_ok), "{statuses:?}");
     assert!(statuses.contains(&Ok(Some(200))));
     assert!(statuses.contains(&Ok(Some(409))));
+}
+
+#[tokio::test]
+async fn the_service_is_ready_only_while_the_lock_servers_serve() {
+    let mut site = Site::start(serve).await;
+    let address = site.address;
+    let probe = async || status(&mut begin(address, "GET /readyz").await).await;
+    let is_ready = async || probe().await == Some(200);
+    wait_until("it is ready", TIMEOUT, is_ready).await;
+    let servers: Vec<_> = site.pair.servers().ids().collect();
+    for server in &servers {
+        site.pair.kill(*server);
+    }
+    assert_eq!(probe().await, Some(503));
+    for server in &servers {
+        site.pair.run(*server);
+    }
+    wait_until("it is ready again", TIMEOUT, is_ready).await;
 }

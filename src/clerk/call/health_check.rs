@@ -16,10 +16,10 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::backoff::Backoff;
 use super::connection::Connection;
-use super::failover::log_failover;
 use super::retry_policy::RedialDelays;
 use super::server_list::{HealthChecks, ServerList};
 use crate::clerk::error::AttemptError;
+use crate::clerk::events;
 use crate::config::{ATTEMPT_TIMEOUT, REDIAL_DELAY_MAX, REDIAL_DELAY_MIN};
 use crate::poison::locked;
 use crate::service::RoleName;
@@ -141,7 +141,7 @@ impl ServerList {
             let former = self.preferred();
             if self.prefer(server, &live) && !Arc::ptr_eq(&former, server) {
                 // Only a call without an answer starts the checks.
-                log_failover(&former, server, Some(&AttemptError::NoAnswer));
+                events::failed_over(&former.addr, &server.addr, Some(&AttemptError::NoAnswer));
             }
         }
         if Arc::ptr_eq(server, &self.preferred()) {

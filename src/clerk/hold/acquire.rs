@@ -181,6 +181,7 @@ impl TimedRequest {
             ?name,
             token = Empty,
             wait = Empty,
+            wait_seconds = Empty,
             outcome = Empty
         );
         let recorder = OutcomeRecorder::start(&span);

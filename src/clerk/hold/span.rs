@@ -40,6 +40,12 @@ impl<'a> OutcomeRecorder<'a> {
 impl Drop for OutcomeRecorder<'_> {
     fn drop(&mut self) {
         let wait = self.begun.elapsed();
-        tracing::record_all!(self.span, token = self.token, wait = ?wait, outcome = self.outcome);
+        tracing::record_all!(
+            self.span,
+            token = self.token,
+            wait = ?wait,
+            wait_seconds = wait.as_secs_f64(),
+            outcome = self.outcome
+        );
     }
 }

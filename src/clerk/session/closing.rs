@@ -13,6 +13,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{Kind, LeasedSession, Usage};
 use crate::clerk::error::{AttemptError, LossReason};
+use crate::clerk::events;
 use crate::config::CALL_TIMEOUT;
 use crate::service::{Refusal, Request};
 
@@ -43,11 +44,7 @@ impl ClosingSessions {
         let alive = self.0.iter().filter(|it| it.lease.loss().is_none());
         for acquisition in alive.flat_map(|it| it.acquisitions.all()) {
             if acquisition.has_work() && !acquisition.is_forfeited() {
-                let name = &acquisition.name;
-                tracing::warn!(
-                    ?name,
-                    "the clerk is closed, but the lock stays held until its work ends"
-                );
+                events::lock_left_to_work(&acquisition.name);
             }
         }
     }

@@ -15,6 +15,7 @@ use tokio::task;
 use tokio::time::timeout;
 
 use super::{GuardState, GuardView};
+use crate::clerk::events;
 use crate::clerk::hold::caller::Caller;
 use crate::config::MAX_REMEMBERED_LOCKS;
 use crate::poison::locked;
@@ -120,15 +121,15 @@ impl OwnLocks {
         }
         drop(table);
         if is_locked {
-            tracing::warn!(
+            events::self_deadlock(format_args!(
                 "acquiring {name:?} waits for its own clerk, which has locked it: until somebody \
                  unlocks it"
-            );
+            ));
         } else {
-            tracing::warn!(
+            events::self_deadlock(format_args!(
                 "acquiring {name:?} waits for its own task, which holds it: until another task \
                  releases it"
-            );
+            ));
         }
     }
 
@@ -150,10 +151,10 @@ impl OwnLocks {
             self.change(name, |own| {
                 own.readers.retain(|guard| !guard.is_held_by(caller));
             });
-            tracing::warn!(
+            events::self_deadlock(format_args!(
                 "acquiring {name:?} waits for its own task, which holds it shared while a writer \
                  is queued: until another task releases it, or the writer gives up"
-            );
+            ));
         }
         wait.await
     }

@@ -183,7 +183,7 @@ async fn the_search_logs_its_failover_once() {
     pair.a.set_role(None);
     give_up_a_call(&clerk).await;
     sleep(TIMEOUT).await;
-    let expected = "failed over from=memory:a to=memory:b cause=no answer";
+    let expected = r#"failed over from=memory:a to=memory:b cause=no answer code="no_answer""#;
     assert_eq!(log.take(), [expected]);
 }
 

@@ -15,7 +15,9 @@ use crate::service::Acquired;
 
 /// Keeps a line for each event of the clerk, for each span, and for what is added to a span.
 #[derive(Debug, Clone)]
-pub(super) struct Log(Level, Arc<Mutex<Vec<String>>>);
+pub(super) struct Log(Level, Arc<Mutex<Vec<Line>>>);
+
+type Line = (Option<&'static Metadata<'static>>, String);
 
 impl Log {
     pub(super) fn keep(level: Level) -> (Self, DefaultGuard) {
@@ -29,17 +31,28 @@ impl Log {
     }
 
     pub(super) fn take(&self) -> Vec<String> {
+        self.take_lines().into_iter().map(|it| it.1).collect()
+    }
+
+    pub(super) fn take_lines(&self) -> Vec<Line> {
         std::mem::take(&mut self.1.lock().expect("no test panics meanwhile"))
     }
 
-    fn push(&self, mut line: String, record: impl FnOnce(&mut dyn tracing::field::Visit)) {
+    fn push(
+        &self,
+        (metadata, mut line): Line,
+        record: impl FnOnce(&mut dyn tracing::field::Visit),
+    ) {
         record(&mut |field: &Field, value: &dyn fmt::Debug| {
             let _ = match field.name() {
                 "message" => write!(line, "{value:?}"),
                 name => write!(line, " {name}={value:?}"),
             };
         });
-        self.1.lock().expect("no test panics meanwhile").push(line);
+        self.1
+            .lock()
+            .expect("no test panics meanwhile")
+            .push((metadata, line));
     }
 }
 
@@ -49,18 +62,21 @@ impl Subscriber for Log {
     }
 
     fn new_span(&self, span: &Attributes<'_>) -> Id {
-        self.push(span.metadata().name().to_owned(), |it| span.record(it));
+        let line = (Some(span.metadata()), span.metadata().name().to_owned());
+        self.push(line, |it| span.record(it));
         Id::from_u64(1)
     }
 
     fn record(&self, _: &Id, values: &Record<'_>) {
-        self.push("...".to_owned(), |it| values.record(it));
+        self.push((None, "...".to_owned()), |it| values.record(it));
     }
 
     fn record_follows_from(&self, _: &Id, _: &Id) {}
 
     fn event(&self, event: &Event<'_>) {
-        self.push(String::new(), |it| event.record(it));
+        self.push((Some(event.metadata()), String::new()), |it| {
+            event.record(it);
+        });
     }
 
     fn enter(&self, _: &Id) {}
@@ -79,7 +95,7 @@ async fn an_acquisition_has_a_span_with_its_name_token_and_wait() {
     guard.expect("granted").release().await.expect("held");
     let expected = [
         r#"acquire name="two\nlines""#,
-        r#"... token=7 wait=1s outcome="granted""#,
+        r#"... token=7 wait=1s wait_seconds=1.0 outcome="granted""#,
     ];
     assert_eq!(log.take(), expected);
     let _tried = clerk.try_acquire("x").await.expect("granted");
@@ -87,7 +103,7 @@ async fn an_acquisition_has_a_span_with_its_name_token_and_wait() {
         log.take(),
         [
             r#"acquire name="x""#,
-            r#"... token=3 wait=0ns outcome="granted""#
+            r#"... token=3 wait=0ns wait_seconds=0.0 outcome="granted""#
         ]
     );
 }
@@ -96,13 +112,21 @@ async fn an_acquisition_has_a_span_with_its_name_token_and_wait() {
 async fn a_request_without_a_grant_has_its_wait_and_outcome_and_logs_nothing_else() {
     use Acquired::{Ended, Held, Queued};
     const LIMIT: Duration = Duration::from_secs(1);
-    const TIMED_OUT: &str = r#"... wait=1s outcome="timed_out""#;
-    const CANCELLED: &str = r#"... wait=1s outcome="cancelled""#;
-    const HELD: &str = r#"... wait=0ns outcome="held""#;
+    const TIMED_OUT: &str = r#"... wait=1s wait_seconds=1.0 outcome="timed_out""#;
+    const CANCELLED: &str = r#"... wait=1s wait_seconds=1.0 outcome="cancelled""#;
+    const HELD: &str = r#"... wait=0ns wait_seconds=0.0 outcome="held""#;
     let ways: [(&str, &[Acquired], &[&str]); 11] = [
         ("one", &[Queued], &[TIMED_OUT]),
-        ("one", &[Ended], &[r#"... wait=0ns outcome="failed""#]),
-        ("zero", &[Held], &[r#"... wait=0ns outcome="timed_out""#]),
+        (
+            "one",
+            &[Ended],
+            &[r#"... wait=0ns wait_seconds=0.0 outcome="failed""#],
+        ),
+        (
+            "zero",
+            &[Held],
+            &[r#"... wait=0ns wait_seconds=0.0 outcome="timed_out""#],
+        ),
         ("try", &[Held], &[HELD]),
         ("campaign", &[Queued], &[TIMED_OUT]),
         ("ticket", &[Queued], &[TIMED_OUT]),
@@ -173,7 +197,7 @@ async fn a_break_is_a_warning_and_closing_the_clerk_is_not() {
     let guards = clerk.acquire_all(["x", "y"]).await.expect("granted");
     pair.a.break_lock(0);
     guards.lost().await;
-    let expected = r#"the lock is lost name="x" token=1 reason=the lock was broken"#;
+    let expected = r#"the lock is lost name="x" token=1 reason=the lock was broken code="broken""#;
     assert_eq!(log.take(), [expected]);
     clerk.close().await;
     drop(guards);
@@ -187,7 +211,8 @@ async fn a_failover_is_logged_once_with_its_cause() {
     let clerk = pair.clerk().await;
     pair.a.on_every_call(Reply::HangUp);
     join_all(["x", "y", "z"].map(|name| clerk.lock(name))).await;
-    let expected = "failed over from=memory:a to=memory:b cause=connection lost before the reply";
+    let expected = "failed over from=memory:a to=memory:b cause=connection lost before the reply \
+                    code=\"connection_lost\"";
     assert_eq!(log.take(), [expected]);
 }
 

@@ -31,8 +31,13 @@ async fn a_new_clerk_that_every_server_refuses_does_not_wait_for_its_timeout() {
     let with = |tls| plaintext.clone().tls(tls);
     let refused = async |builder: ClerkBuilder, why: &str| {
         let clerk = builder.clone().connect_lazily().expect("valid options");
-        let (connected, locked, elected) =
-            tokio::join!(builder.connect(), clerk.lock("a"), clerk.campaign("a"));
+        let (connected, locked, elected, pinged) = tokio::join!(
+            builder.connect(),
+            clerk.lock("a"),
+            clerk.campaign("a"),
+            clerk.ping()
+        );
+        assert_says_tls(pinged.expect_err("refused"), why);
         assert_says_tls(connected.expect_err("refused"), why);
         assert_says_tls(locked.expect_err("refused"), why);
         assert_says_tls(elected.expect_err("refused"), why);
