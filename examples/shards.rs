@@ -15,7 +15,7 @@ use std::error::Error;
 use std::pin::pin;
 use std::time::Duration;
 
-use futures::future::try_join_all;
+use futures::future::{TryFutureExt as _, join_all};
 use lockservice::{AcquireError, Clerk, ClerkBuilder, InspectError, Token};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -60,7 +60,7 @@ async fn serve(shard: u32, token: Token, leave: CancellationToken) {
 }
 
 /// Runs `work` for each shard of the replica `id`, until `stop` is cancelled and all work has
-/// ended. Fails only if waiting does not help, as when access is denied.
+/// ended. It also stops, and then fails, if waiting does not help, as when access is denied.
 pub(crate) async fn run_replica<W: Future<Output = ()>>(
     clerk: &Clerk,
     id: &str,
@@ -69,10 +69,11 @@ pub(crate) async fn run_replica<W: Future<Output = ()>>(
 ) -> Result<(), lockservice::Error> {
     let assigned = watch::Sender::new(BTreeSet::new());
     let shards = (0..SHARDS).map(|shard| own(clerk, shard, assigned.subscribe(), &work));
-    let shards = try_join_all(shards);
+    let stop = &stop.child_token();
+    let shards = join_all(shards.map(|it| it.inspect_err(|_| stop.cancel())));
     let group = async move {
         let ended = tokio::select! {
-            () = stop.cancelled() => Ok(()),
+            () = stop.cancelled() => Ok::<_, lockservice::Error>(()),
             error = stay_in_group(clerk, id) => Err(error.into()),
             error = follow_group(clerk, id, &assigned) => Err(error.into()),
         };
@@ -80,7 +81,9 @@ pub(crate) async fn run_replica<W: Future<Output = ()>>(
         drop(assigned);
         ended
     };
-    tokio::try_join!(group, async { Ok(shards.await?) }).map(drop)
+    let (ended, shards) = tokio::join!(group, shards);
+    shards.into_iter().collect::<Result<(), _>>()?;
+    ended
 }
 
 /// Holds the group's lock, and joins again after a loss.

@@ -7,7 +7,7 @@ use super::error::AcquireError;
 use super::session::Usage;
 
 impl Clerk {
-    /// Checks that this clerk can acquire locks now, for a readiness probe.
+    /// Checks that the servers serve this clerk, for a readiness probe.
     ///
     /// It succeeds if the primary or leader confirms the session in which the clerk holds its
     /// locks. It opens that session if there is none, and otherwise writes nothing. It takes as
@@ -16,7 +16,8 @@ impl Clerk {
     /// # Errors
     ///
     /// [`AcquireError::Unavailable`] with the cause that a request for a lock would have, or
-    /// [`AcquireError::Closed`]. The right to a certain name is not checked.
+    /// [`AcquireError::Closed`]. The limits on locks and memory, and the right to a name, are not
+    /// checked.
     ///
     /// # Panics
     ///

@@ -61,6 +61,7 @@ impl LeasedSession {
             self.lease.end(LossReason::Closed);
         } else {
             for acquisition in bare {
+                acquisition.report_loss(LossReason::Closed);
                 self.acquisitions.release(acquisition.acquired);
             }
         }

@@ -144,3 +144,17 @@ async fn a_ticket_that_is_handed_on_does_not_count_as_released() {
     let expected = r#"name="x" token=1 held_seconds=0.0 code="detached""#;
     assert_eq!(ends_of_holds(&log), [expected]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn closing_ends_the_hold_of_a_bare_guard_at_once_although_work_goes_on() {
+    let pair = Pair::up().await;
+    let clerk = pair.clerk().await;
+    let _bare = clerk.acquire("bare").await.expect("granted");
+    let guard = clerk.acquire("x").await.expect("granted");
+    let mut work = Box::pin(guard.with_guard(async |_| std::future::pending::<()>().await));
+    assert!(work.as_mut().now_or_never().is_none());
+    let (log, _keeps) = Log::keep(Level::DEBUG);
+    clerk.close().await;
+    let expected = r#"name="bare" token=1 held_seconds=0.0 code="closed""#;
+    assert_eq!(ends_of_holds(&log), [expected]);
+}
