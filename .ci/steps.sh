@@ -177,17 +177,18 @@ check_package() {
 check_monitoring() {
     local bin promtool=
     from_debian chromedriver chromium-driver || true
+    from_debian pk12util libnss3-tools || true
     if install_promtool; then
         promtool=$(command -v promtool)
         "$promtool" test rules monitoring/alerts_test.yml
     else
         skip "the alert rules are not tested: there is no promtool"
     fi
-    if command -v chromedriver >/dev/null; then
+    if command -v chromedriver >/dev/null && command -v pk12util >/dev/null; then
         bin=$(programs)
         scripts/check-page "$bin" ${promtool:+"$promtool"}
     else
-        skip "the status page is not tested: there is no chromedriver"
+        skip "the status page is not tested: it needs chromedriver and pk12util"
     fi
 }
 

@@ -66,11 +66,14 @@ impl Observer {
         self.0.running.wait().await;
     }
 
-    /// The address of every server of the cluster, as far as this one knows.
+    /// The address of every server of the cluster, as far as this one knows. Before a bootstrap,
+    /// those are the servers that it waits for.
     #[must_use]
     pub fn servers(&self) -> Vec<Addr> {
-        let shared = self.shared();
-        shared.map_or_else(Vec::new, |shared| shared.engine.servers())
+        self.shared().map_or_else(Vec::new, |shared| {
+            let pending = shared.engine.pending_bootstrap();
+            pending.unwrap_or_else(|| shared.engine.servers())
+        })
     }
 
     /// The address of this server in that list.

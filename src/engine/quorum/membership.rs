@@ -28,10 +28,10 @@ use crate::transport::Addr;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Shared {
-    /// Bootstraps a cluster of the `initial` servers, if any, and keeps verifying the membership.
-    pub(super) async fn maintain_membership(&self, initial: Option<Vec<Addr>>) -> EngineFailure {
+    /// Bootstraps a cluster if this member is to do so, and keeps verifying the membership.
+    pub(super) async fn maintain_membership(&self) -> EngineFailure {
         let bootstrap = async {
-            if let Some(servers) = &initial {
+            if let Some(servers) = &self.bootstrap_list {
                 self.bootstrap(servers).await;
             }
             pending().await

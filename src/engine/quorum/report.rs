@@ -54,7 +54,7 @@ impl Shared {
             .is_err();
         // A bootstrapping member needs no hint: it logs what blocks the bootstrap, and the same
         // problem would block `lockc members init`.
-        if is_unused && !self.bootstraps {
+        if is_unused && self.bootstrap_list.is_none() {
             tracing::info!(
                 "member {} belongs to no cluster yet: initialize one with `lockc members init`, \
                  or add it to one with `lockc members add`",

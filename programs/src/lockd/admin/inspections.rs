@@ -159,6 +159,8 @@ struct StatusView {
     #[serde(flatten)]
     status: ClusterStatus,
     messages: Vec<String>,
+    /// The addresses of the servers in this process.
+    own_addresses: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -200,7 +202,13 @@ impl Inspector {
             Question::Status => {
                 let status = self.status().await;
                 let messages = status.by_member_id().sentences();
-                json(StatusCode::OK, &StatusView { status, messages })
+                let own = self.observers.iter().filter_map(Observer::address);
+                let view = StatusView {
+                    status,
+                    messages,
+                    own_addresses: own.map(|it| it.to_string()).collect(),
+                };
+                json(StatusCode::OK, &view)
             }
             Question::Locks { prefix: begin, .. } | Question::Jobs { prefix: begin }
                 if let Err(error) = prefix(begin) =>

@@ -594,3 +594,49 @@ fn an_unreachable_address_is_called_no_member_unless_the_leader_misses_one() {
         assert_eq!(is_told, is_stranger, "{table}");
     }
 }
+
+/// Returns the verdict on a cluster of `members`. Each letter stands for a listed server: `a` to
+/// `e` for a member without a leader, `0` for a server without data, and `-` for a silent one.
+fn verdict_without_leader(members: u64, listed: &str) -> String {
+    let server = ServerId::A;
+    let reports = listed.chars().map(|letter| {
+        let mut state = status(server, RoleName::Starting);
+        let mut member = member(letter.into(), 0);
+        member.leader = None;
+        member.members = members;
+        if letter == '0' {
+            state.cluster = None;
+            member.applied = None;
+        }
+        state.member = Some(member);
+        report(
+            server,
+            (letter != '-')
+                .then_some(state)
+                .ok_or(AttemptError::NoAnswer),
+        )
+    });
+    ClusterStatus::new(&reports.collect::<Vec<_>>()).verdict()
+}
+
+#[test]
+fn a_cluster_is_said_not_to_serve_only_if_the_silent_members_are_no_majority() {
+    for (members, listed) in [(3, "ab-"), (3, "ab"), (3, "a0-"), (3, "ab--"), (5, "abc--")] {
+        let verdict = verdict_without_leader(members, listed);
+        assert!(verdict.contains("does NOT serve"), "{listed}: {verdict}");
+    }
+    let may_serve = [
+        (3, "a--"),
+        (3, "a"),
+        (3, "aaa"),
+        (3, "a--0"),
+        (3, "0--"),
+        (4, "ab--"),
+        (5, "ab---"),
+    ];
+    for (members, listed) in may_serve {
+        let verdict = verdict_without_leader(members, listed);
+        assert!(verdict.contains("may be serving"), "{listed}: {verdict}");
+        assert!(!verdict.contains("NOT serve"), "{listed}: {verdict}");
+    }
+}

@@ -4,17 +4,24 @@
 
 const PERIOD = 2000;
 const JOBS_PERIOD = 5000; // the jobs cost the servers a read of all records and the whole history
+const SILENCE = 3000; // the server's own figures need no other server, and come far sooner
+const INSPECTION_TIMEOUT = 10000; // an inspection may wait for other servers, and for its turn
 const LISTED_HOLDERS = 4; // a listing has at most this many holders of a lock
 const LISTED_VALUE = 60; // characters of a value in the listing; the lock's own table has all
 const LISTED_NAME = 100; // characters of a name or key in a table; its tooltip has all
 const byId = (id) => document.getElementById(id);
-let chosen = null; // the lock whose queue is shown
+const linked = new URLSearchParams(location.search);
+let chosen = linked.get("lock") || null; // the lock whose queue is shown
 let search = { deadlocks: [], truncated: false }; // the last search for deadlocks
 let last = null; // the last status; null while this server does not answer
+let serverTime = 0; // in seconds, at the last answer; the browser's clock may be wrong
 
-const ask = async (path) => {
-  const answer = await fetch(path, { signal: AbortSignal.timeout(10000) });
-  if (!answer.ok) throw new Error((await answer.text()).trim());
+class Refusal extends Error {}
+
+const ask = async (path, timeout = INSPECTION_TIMEOUT) => {
+  const answer = await fetch(path, { signal: AbortSignal.timeout(timeout) });
+  serverTime = Date.parse(answer.headers.get("date")) / 1000;
+  if (!answer.ok) throw new Refusal((await answer.text()).trim());
   return answer.json();
 };
 
@@ -38,7 +45,10 @@ const named = (tag, name) => {
     made.title = escaped(name);
     characters.splice(LISTED_NAME / 2, characters.length - LISTED_NAME, "…");
   }
-  made.textContent = characters.join("");
+  // A narrow column breaks a name after a slash, rather than within a word.
+  for (const part of characters.join("").split(/(?<=\/)/)) {
+    made.append(part, document.createElement("wbr"));
+  }
   return made;
 };
 
@@ -127,7 +137,7 @@ const span = (seconds) => {
   return `${Math.floor(seconds / size)} ${unit}`;
 };
 
-const since = (moment) => (moment == null ? "-" : span(Date.now() / 1000 - moment));
+const since = (moment) => (moment == null ? "-" : span(serverTime - moment));
 const date = (moment) => new Date(moment * 1000).toLocaleString();
 const askedAt = (grant) => grant.since - (grant.waited_seconds ?? 0);
 const micros = (us) => (us < 1000 ? `${us.toFixed(0)} us` : `${(us / 1000).toFixed(1)} ms`);
@@ -186,11 +196,21 @@ const showBanner = (state, verdict, messages, isAtRisk = false) => {
   const incomplete = "The search for deadlocks was incomplete: too many locks or waiters.";
   reconcile(byId("messages"), items(messages.concat(search.truncated ? incomplete : [])));
   const whole = isAtRisk ? "at risk" : "whole";
-  const health = { whole, degraded: "NOT whole", broken: "NOT serving" }[state];
+  const health = { whole, degraded: "NOT whole", broken: "NOT serving here" }[state];
   document.title = `${count ? "possible deadlock - " : ""}${health} - lockd`;
 };
 
+// The header then stays on the screen, and all that follows it fades.
+const showStale = (error) => {
+  last = null;
+  document.body.classList.add("stale");
+  const problem = error instanceof Refusal ? "returns an error" : "does not answer";
+  showBanner("broken", `This server ${problem}. What follows is old.`, [error.message]);
+  document.title = "no answer - lockd";
+};
+
 const showStatus = (status) => {
+  document.body.classList.remove("stale");
   const messages = status.messages.slice();
   const verdict = messages.pop();
   const state = status.whole ? "whole" : status.serves ? "degraded" : "broken";
@@ -211,11 +231,13 @@ const showStatus = (status) => {
     const view = it.view == null ? it.member?.term : `${it.view}${it.view_primary}`;
     const role = it.member?.state ?? it.role + (it.alone ? " (alone)" : "");
     const isInSync = it.member?.up_to_date ?? it.in_sync;
-    return keyed(it.address, row([
+    const made = row([
       name, it.address, role, isInSync ? "yes" : "no",
       view, lastOp - it.op, it.clients, it.locks, it.waiters,
       `${(it.state_bytes / 1048576).toFixed(1)} MiB`, span(it.uptime_seconds), it.version, days,
-    ], isInSync ? "" : "degraded"));
+    ], isInSync ? "" : "degraded");
+    if (status.own_addresses.includes(it.address)) mark(made.cells[0], "this page");
+    return keyed(it.address, made);
   }));
 };
 
@@ -310,6 +332,10 @@ const track = (grant, start, end) => {
   return made;
 };
 
+const howEnded = ({ end, broken_by: by, reason }) => (
+  end.replace("_", " ") + (by ? ` by ${by}` : "") + (reason ? `: ${reason}` : "")
+);
+
 const showHistory = ({ grants, complete_since: complete }, note) => {
   const start = Math.min(...grants.map(askedAt));
   const end = Math.max(...grants.map((it) => it.until));
@@ -322,7 +348,7 @@ const showHistory = ({ grants, complete_since: complete }, note) => {
   byId("history-range").textContent = grants.length ? span(end - start) : "";
   showRows("history", grants.toReversed().map((it) => keyed(`${it.token} ${it.name}`, row([
     opener(it.name), who(it), track(it, start, end), span(it.waited_seconds), span(it.held_seconds),
-    date(it.until), it.end.replace("_", " ") + (it.reason ? `: ${abridged(it.reason)}` : ""),
+    date(it.until), howEnded(it),
   ], ["expired", "broken"].includes(it.end) && "degraded"))));
 };
 
@@ -332,7 +358,7 @@ const showDeadlocks = () => {
   const rows = search.deadlocks.flatMap((cycle, number) => cycle.map((edge, index) => {
     const held = cycle.at(index - 1);
     const holder = held.held_by_name ?? `${held.held_by_client}/${held.held_by}`;
-    return row([number + 1, held.waits_for, holder, edge.waits_for], "degraded");
+    return row([number + 1, opener(held.waits_for), holder, opener(edge.waits_for)], "degraded");
   }));
   showRows("deadlocks", rows);
 };
@@ -398,8 +424,16 @@ const refreshHistory = async () => {
 
 const refreshLock = async () => {
   const name = chosen;
-  const lock = name == null ? null : await ask(`/api/v1/lock?name=${encodeURIComponent(name)}`);
-  if (name === chosen) showLock(lock);
+  if (name == null) return;
+  try {
+    const lock = await ask(`/api/v1/lock?name=${encodeURIComponent(name)}`);
+    if (name === chosen) showLock(lock);
+  } catch (error) {
+    if (name !== chosen) return;
+    byId("lock").hidden = false;
+    showText("lock-title", escaped(`${name} is not shown: ${error.message}`));
+    showRows("lock", []);
+  }
 };
 
 // What is shown of locks that cannot be listed would pass for the present.
@@ -416,24 +450,28 @@ const refreshStatus = async () => {
   try {
     last = await ask("/api/v1/status");
   } catch (error) {
-    last = null;
-    showBanner("broken", "This server does not answer. What follows is old.", [error.message]);
-    document.title = "no answer - lockd";
+    showStale(error);
     return;
   }
   if (!last.serves) hideLocks("waiting for a server that can list them");
   showStatus(last);
-  await Promise.allSettled([
-    ask("/api/v1/latency").then(showLatency),
-    ask("/api/v1/events").then(showEvents),
-  ]);
+};
+
+// A status may take seconds, so these requests are the ones that find a hung server.
+const refreshOwnFigures = async () => {
+  try {
+    showLatency(await ask("/api/v1/latency", SILENCE));
+    showEvents(await ask("/api/v1/events", SILENCE));
+  } catch (error) {
+    showStale(error);
+  }
 };
 
 const refreshLocks = async () => {
   if (!last?.serves) return;
   search = await ask("/api/v1/deadlocks").catch(() => search);
   if (last) showStatus(last);
-  showDeadlocks();
+  keepFocus(showDeadlocks);
   const prefix = encodeURIComponent(byId("prefix").value);
   await Promise.allSettled([
     ask(`/api/v1/locks?records=false&prefix=${prefix}`).then(
@@ -456,16 +494,32 @@ const refreshJobs = async () => {
   }
 };
 
+// Keeps the prefix and the chosen lock in the URL, for a reload and for others.
+const updateUrl = () => {
+  const url = new URL(location);
+  const values = Object.entries({ prefix: byId("prefix").value, lock: chosen });
+  url.search = new URLSearchParams(values.filter(([, value]) => value));
+  window.history.replaceState(null, "", url);
+};
+
+// The browser has followed the URL's anchor while the tables were empty, so that is done again.
+const followUrl = () => {
+  const target = byId(location.hash.slice(1)) ?? (chosen && byId("lock"));
+  if (target) target.scrollIntoView();
+};
+
 const choose = async (event) => {
   if (event.target.dataset.name == null) return;
   chosen = event.target.dataset.name;
+  updateUrl();
   await Promise.all([refreshLock(), refreshHistory()]);
   byId("lock-title").focus();
 };
-for (const id of ["locks", "jobs", "history"]) byId(id).addEventListener("click", choose);
+document.querySelector("main").addEventListener("click", choose);
 byId("close").addEventListener("click", () => {
   const name = chosen;
   chosen = null;
+  updateUrl();
   showLock(null);
   refreshHistory();
   const buttons = [...document.querySelectorAll(":is(#locks, #jobs) button")];
@@ -478,12 +532,17 @@ const repeat = async (refresh, period = PERIOD) => {
   setTimeout(() => repeat(refresh, period), period);
 };
 const refreshTables = () => Promise.all([refreshLocks(), refreshJobs()]);
-byId("prefix").addEventListener("input", refreshTables);
+byId("prefix").value = linked.get("prefix") ?? "";
+byId("prefix").addEventListener("input", () => {
+  refreshTables();
+  updateUrl();
+});
 document.addEventListener("visibilitychange", () => {
   if (!document.hidden) refreshStatus().then(refreshTables);
 });
 // Each has its own pace: a listing may hang just when the status matters most.
-repeat(refreshStatus).then(() => {
-  repeat(refreshLocks);
-  repeat(refreshJobs, JOBS_PERIOD);
+repeat(refreshOwnFigures);
+repeat(refreshStatus).then(async () => {
+  await Promise.all([repeat(refreshLocks), repeat(refreshJobs, JOBS_PERIOD)]);
+  followUrl();
 });

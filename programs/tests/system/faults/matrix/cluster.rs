@@ -68,7 +68,7 @@ const LEADER_OUT: Told = Told {
 const ONLY_LEADER: Told = Told {
     whole: false,
     serves: false,
-    verdict: "The cluster does NOT serve: there is no leader",
+    verdict: "This member has no leader, and cannot reach the others. They may be serving.",
     details: &[
         "no leader",
         "an election needs a majority, and this member cannot reach",
@@ -87,6 +87,9 @@ const ONLY_LEADER: Told = Told {
         (Leader, "WARN* at {T} is unreachable"),
     ],
 };
+
+/// The verdict if so many members reply that the others are no majority.
+const NOT_SERVING: &str = "The cluster does NOT serve: there is no leader";
 
 const ALL_DOWN: Told = Told {
     verdict: "No server is running at these addresses. A cluster keeps its locks on disk",
@@ -213,6 +216,7 @@ rows! {
             site.lockc("--timeout=2s lock a").await;
         },
         Told {
+            verdict: NOT_SERVING,
             details: &["no leader", "disk stalled"],
             alerts: &[
                 "LockdDiskStalled {F}", "LockdDiskStalled {T}", "LockdNobodyLeads",
@@ -329,6 +333,7 @@ rows! {
             site.start_all().await;
         },
         Told {
+            verdict: NOT_SERVING,
             alerts: &[
                 "LockdNotWhole {L}", "LockdNotWhole {F}", "LockdNotWhole {T}", "LockdNobodyLeads",
             ],

@@ -94,7 +94,7 @@ rows! {
         async |site| { site.kill_all(); site.restart(Follower).await; },
         Told {
             serves: false,
-            verdict: "does NOT serve: there is no confirmed primary",
+            verdict: "The other one is unreachable from here, and may be serving",
             details: &["cannot serve until it reaches"],
             alerts: &["LockdDown {L}", "LockdNotWhole {F}", "LockdNobodyLeads"],
             logs: &[(Follower, "not serving yet*{L}")],
