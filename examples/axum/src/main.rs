@@ -67,16 +67,6 @@ async fn settle(State(app): State<App>, Path(account): Path<u64>) -> StatusCode 
     }
 }
 
-/// Answers a readiness probe within its default timeout in Kubernetes, which is a second.
-async fn ready(State(app): State<App>) -> (StatusCode, String) {
-    let cause = match timeout(Duration::from_millis(900), app.clerk.ping()).await {
-        Ok(Ok(())) => return (StatusCode::OK, "ready".to_owned()),
-        Ok(Err(error)) => error.to_string(),
-        Err(_) => "the lock servers did not answer in time".to_owned(),
-    };
-    (StatusCode::SERVICE_UNAVAILABLE, cause)
-}
-
 async fn serve(app: App, listener: TcpListener, stop: CancellationToken) -> io::Result<()> {
     let router = Router::new()
         .route("/accounts/{account}/settle", post(settle))
@@ -88,4 +78,14 @@ async fn serve(app: App, listener: TcpListener, stop: CancellationToken) -> io::
     app.tasks.wait().await; // for the work of callers that have hung up
     app.clerk.close().await;
     Ok(())
+}
+
+/// Answers a readiness probe within its default timeout in Kubernetes, which is a second.
+async fn ready(State(app): State<App>) -> (StatusCode, String) {
+    let cause = match timeout(Duration::from_millis(900), app.clerk.ping()).await {
+        Ok(Ok(())) => return (StatusCode::OK, "ready".to_owned()),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "the lock servers did not answer in time".to_owned(),
+    };
+    (StatusCode::SERVICE_UNAVAILABLE, cause)
 }

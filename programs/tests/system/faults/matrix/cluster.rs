@@ -334,6 +334,7 @@ rows! {
         },
         Told {
             verdict: NOT_SERVING,
+            page: (Leader, Some(&ONLY_LEADER)),
             alerts: &[
                 "LockdNotWhole {L}", "LockdNotWhole {F}", "LockdNotWhole {T}", "LockdNobodyLeads",
             ],
