@@ -233,7 +233,7 @@ const showStatus = (status) => {
     const isInSync = it.member?.up_to_date ?? it.in_sync;
     const made = row([
       name, it.address, role, isInSync ? "yes" : "no",
-      view, lastOp - it.op, it.clients, it.locks, it.waiters,
+      view, it.cluster && lastOp - it.op, it.clients, it.locks, it.waiters,
       `${(it.state_bytes / 1048576).toFixed(1)} MiB`, span(it.uptime_seconds), it.version, days,
     ], isInSync ? "" : "degraded");
     if (status.own_addresses.includes(it.address)) mark(made.cells[0], "this page");
@@ -499,6 +499,7 @@ const updateUrl = () => {
   const url = new URL(location);
   const values = Object.entries({ prefix: byId("prefix").value, lock: chosen });
   url.search = new URLSearchParams(values.filter(([, value]) => value));
+  url.hash = ""; // an earlier anchor would lead away from these
   window.history.replaceState(null, "", url);
 };
 
@@ -527,18 +528,37 @@ byId("close").addEventListener("click", () => {
   (open ?? byId("prefix")).focus();
 });
 
+const visible = async () => {
+  while (document.hidden) {
+    await new Promise((resolve) => {
+      document.addEventListener("visibilitychange", resolve, { once: true });
+    });
+  }
+};
+
+// A hidden page asks nothing, and asks at once when it is shown again.
 const repeat = async (refresh, period = PERIOD) => {
-  if (!document.hidden) await refresh();
+  await visible();
+  await refresh();
   setTimeout(() => repeat(refresh, period), period);
 };
-const refreshTables = () => Promise.all([refreshLocks(), refreshJobs()]);
+
+// Follows the prefix with one refresh at a time. Inspections that hang would otherwise take all of
+// the browser's connections, and the server would seem not to answer.
+let isFollowingPrefix = false;
+const followPrefix = async () => {
+  if (isFollowingPrefix) return;
+  isFollowingPrefix = true;
+  for (let asked; asked !== byId("prefix").value;) {
+    asked = byId("prefix").value;
+    await Promise.allSettled([refreshLocks(), refreshJobs()]);
+  }
+  isFollowingPrefix = false;
+};
 byId("prefix").value = linked.get("prefix") ?? "";
 byId("prefix").addEventListener("input", () => {
-  refreshTables();
+  followPrefix();
   updateUrl();
-});
-document.addEventListener("visibilitychange", () => {
-  if (!document.hidden) refreshStatus().then(refreshTables);
 });
 // Each has its own pace: a listing may hang just when the status matters most.
 repeat(refreshOwnFigures);
