@@ -14,7 +14,6 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use criterion::{Criterion, SamplingMode, Throughput, criterion_group, criterion_main};
-use lockservice::server::ServerConfig;
 use lockservice::testkit::{Pair, PairOptions, Reserved};
 use lockservice::transport::{Addr, MemoryNetwork, Network, SystemNetwork};
 use lockservice::{Clerk, Server, ServerId, Servers};
@@ -135,9 +134,8 @@ impl Running {
 }
 
 async fn serve(network: Arc<dyn Network>, addresses: Servers, me: ServerId) {
-    let mut config = ServerConfig::new(addresses, me);
-    config.network = network;
-    let server = Server::bind(config).await.expect("a free address");
+    let builder = Server::builder(addresses, me).network(network);
+    let server = builder.bind().await.expect("a free address");
     tokio::spawn(server.run(std::future::pending()));
 }
 

@@ -1,24 +1,24 @@
 //! A replica of an hourly job that finishes its run before it exits on SIGTERM.
 //!
-//! Each line of its input is a Unix time, and stands for a tick of a scheduler. Its argument is the
-//! job: a shell command, which gets the period as `$1`. With `lockd dev` in another terminal:
+//! Each line of its input is a Unix time, and stands for a tick of a scheduler. The job asks a
+//! service for the hour's report, and waits until that replies `done`. With `lockd dev` running,
+//! play that service in another terminal:
 //!
 //! ```text
-//! date +%s | cargo run --locked --example graceful_shutdown 'sleep 10; echo "reported $1"'
+//! nc -klU reports.sock
+//! date +%s | cargo run --locked --example graceful_shutdown reports.sock
 //! ```
 //!
-//! The job runs in a process group of its own, which is killed when the job ends or loses its lock.
-//! So it cannot read the terminal, and a command that leaves the group, as `timeout` does, runs on.
-//! `lockc run` handles both.
+//! To run a command under a lock, use `lockc run`, which also ends the command's processes.
 
 use std::error::Error;
-use std::process::Stdio;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{env, io, thread};
 
 use lockservice::clerk::OnceGuard;
 use lockservice::{Clerk, ClerkBuilder, Once};
-use tokio::process::{Child, Command};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::UnixStream;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::{Receiver, channel};
 
@@ -65,25 +65,16 @@ fn ticks() -> Receiver<SystemTime> {
     ticks
 }
 
+/// A lost lock drops this future, but does not recall its request. So the request has the token.
 async fn report(job: &OnceGuard) -> Result<(), Box<dyn Error + Send + Sync>> {
-    let script = env::args().nth(1).ok_or("expected a shell command")?;
-    let watchdog = start_watchdog()?;
-    let group = watchdog.id().ok_or("the watchdog has ended")?;
-    let mut shell = Command::new("sh");
-    shell.process_group(group.try_into()?).stdin(Stdio::null());
-    shell.args(["-c", &script, "report"]);
-    shell.args(job.period().map(|period| period.to_string()));
-    let status = shell.status().await?;
-    if !status.success() {
-        return Err(format!("the job has failed with {status}").into());
+    let socket = env::args().nth(1).ok_or("expected the service's socket")?;
+    let period = job.period().ok_or("the job has no period")?;
+    let mut service = UnixStream::connect(socket).await?;
+    let request = format!("{period} {}\n", job.token());
+    service.write_all(request.as_bytes()).await?;
+    let reply = BufReader::new(service).lines().next_line().await?;
+    match reply.as_deref() {
+        Some("done") => Ok(()),
+        other => Err(format!("expected `done`, but the service replied {other:?}").into()),
     }
-    Ok(())
-}
-
-/// Starts a process group, whose leader kills it when the returned child is dropped or this process
-/// dies: both close the leader's input. `kill_on_drop` would end a shell, but not its commands.
-fn start_watchdog() -> io::Result<Child> {
-    let mut shell = Command::new("sh");
-    shell.args(["-c", "read -r line; kill -KILL 0"]);
-    shell.process_group(0).stdin(Stdio::piped()).spawn()
 }

@@ -56,8 +56,7 @@
 //!
 //! - **A lease does not stop a process**, with either engine. A holder that pauses for longer than
 //!   its lease may write late; a fencing token lets the resource refuse that write ([`fencing`]).
-//! - A cluster serves while a majority of its members can each connect to the others of that
-//!   majority.
+//! - A cluster needs two of three members, or three of five, that can all reach each other.
 //! - Without certificates there is no authentication and no encryption: anyone who reaches the port
 //!   can lock and unlock. See [the features](#features) for TLS.
 //!

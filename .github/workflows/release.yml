@@ -54,7 +54,7 @@ jobs:
       - run: cargo test --locked
       - run: sudo apt-get update
       - run: sudo apt-get install -y buildah
-      - run: rustup component add llvm-tools
+      - run: rustup toolchain install && rustup component add llvm-tools
       - run: scripts/release
       # Debian's own image has the keys of its current release, which the runner may lack.
       - name: Check the artifacts
@@ -82,7 +82,7 @@ jobs:
             echo "$(brew --prefix "$formula")/libexec/gnubin" >>"$GITHUB_PATH"
           done
           echo "$(brew --prefix bash)/bin" >>"$GITHUB_PATH"
-      - run: rustup component add llvm-tools
+      - run: rustup toolchain install && rustup component add llvm-tools
       - run: scripts/release wheels archives
       - name: Run the demo and the Python package
         run: |

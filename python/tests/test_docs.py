@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import os
 import re
 import shutil
@@ -12,7 +13,7 @@ import sys
 import threading
 import time
 from collections.abc import AsyncIterator, Iterator
-from contextlib import contextmanager
+from contextlib import asynccontextmanager, contextmanager, suppress
 from datetime import datetime
 from functools import partial
 from typing import Any
@@ -21,7 +22,7 @@ from unittest.mock import AsyncMock, Mock, call
 import httpx
 import pytest
 from anyio.from_thread import start_blocking_portal
-from fastapi import Depends, HTTPException, Response
+from fastapi import Response
 from support import LOCKD, PATIENCE, ROOT, SHORT_LEASE, Servers, Start, free_addresses, wait_until
 
 from lockservice import Client, LockLost
@@ -46,35 +47,69 @@ def test_the_first_example(servers: Servers, page: str, capsys: pytest.CaptureFi
     assert capsys.readouterr().out.endswith(f" {held.token}\n")
 
 
-def test_the_handler(rival: Client) -> None:
-    book = AsyncMock()
-    settle = run_example("HTTPException", book=book)["settle"]
-    with rival.lock("account/7"), pytest.raises(HTTPException, match="409"):
-        asyncio.run(settle(7))
-    asyncio.run(settle(7))
-    book.assert_awaited_once()
+class Database:
+    """Stands for `sessions`. A commit says whether the lock is held when it lands."""
+
+    def __init__(self, rival: Client, name: str) -> None:
+        self.is_locked = lambda: rival.show(name).locked
+        self.commits: list[bool] = []
+
+    @asynccontextmanager
+    async def begin(self) -> AsyncIterator[None]:
+        yield
+        await asyncio.sleep(0.1)
+        self.commits.append(await asyncio.to_thread(self.is_locked))
 
 
-def test_the_work_of_a_cancelled_handler_ends_under_its_lock_before_the_shutdown(
-    rival: Client,
+def test_the_handler_reports_a_busy_lock_a_failure_and_a_loss(
+    servers: Servers, rival: Client
 ) -> None:
-    async def main() -> list[bool]:
-        begun = asyncio.Event()
-        was_locked = []
+    async def lose(_: None, account: int, token: int) -> None:
+        await asyncio.to_thread(servers.break_lock, "account/7", token)
+        await asyncio.Event().wait()
 
-        async def book(account: int, token: int) -> None:
+    def settle() -> int:
+        return asyncio.run(post(app, "/accounts/7/settle"))
+
+    book = AsyncMock()
+    database = Database(rival, "account/7")
+    app = run_example("book_under_lock", book=book, sessions=database)["app"]
+    with rival.lock("account/7"):
+        assert settle() == 409
+    assert settle() == 200
+    for book.side_effect in [ConnectionError, lose]:
+        assert settle() == 500
+    assert database.commits == [True]
+
+
+@pytest.mark.parametrize("phase", ["waits", "works", "fails"])
+def test_the_work_of_a_cancelled_handler_ends_under_its_lock_before_the_shutdown(
+    rival: Client, caplog: pytest.LogCaptureFixture, phase: str
+) -> None:
+    async def main() -> None:
+        async def book(_: None, account: int, token: int) -> None:
             begun.set()
-            await asyncio.wait([handler])
-            was_locked.append((await asyncio.to_thread(rival.show, f"account/{account}")).locked)
+            await asyncio.wait([request])
+            if phase == "fails":
+                raise ConnectionError
 
-        example = run_example("HTTPException", book=book)
-        async with example["app"].router.lifespan_context(example["app"]):
-            handler = asyncio.create_task(example["settle"](12))
+        begun = asyncio.Event()
+        app = run_example("book_under_lock", book=book, sessions=database)["app"]
+        async with app.router.lifespan_context(app):
+            with rival.lock("account/12"):
+                request = asyncio.create_task(post(app, "/accounts/12/settle"))
+                await asyncio.to_thread(wait_until, lambda: rival.show("account/12").waiters)
+                if phase == "waits":
+                    request.cancel()
             await asyncio.wait_for(begun.wait(), PATIENCE)
-            handler.cancel()
-        return was_locked
+            request.cancel()
 
-    assert asyncio.run(main()) == [True]
+    database = Database(rival, "account/12")
+    asyncio.run(main())
+    gc.collect()
+    assert database.commits == ([] if phase == "fails" else [True])
+    assert ("is not booked" in caplog.text) == (phase == "fails")
+    assert "never retrieved" not in caplog.text
 
 
 async def post(app: Any, path: str) -> int:
@@ -83,15 +118,12 @@ async def post(app: Any, path: str) -> int:
         return (await http.post(path)).status_code
 
 
-@pytest.mark.parametrize(("verb", "mock"), [("close", Mock), ("freeze", AsyncMock)])
-def test_a_route_serves_more_requests_than_there_are_threads(
-    servers: Servers, verb: str, mock: type[Mock]
-) -> None:
+def test_a_route_serves_more_requests_than_there_are_threads(servers: Servers) -> None:
     async def burst(count: int) -> set[int]:
-        return set(await asyncio.gather(*(post(app, f"/accounts/8/{verb}") for _ in range(count))))
+        return set(await asyncio.gather(*(post(app, "/accounts/8/close") for _ in range(count))))
 
-    work = mock()
-    app = run_example(f"{verb}_account", **{f"{verb}_account": work})["app"]
+    work = Mock()
+    app = run_example("close_account", close_account=work)["app"]
     assert asyncio.run(burst(100)) == {200}
     tokens = [it.kwargs["token"] for it in work.call_args_list]
     assert tokens == sorted(set(tokens)) and len(tokens) == 100
@@ -125,18 +157,8 @@ def test_a_def_route_keeps_its_lock_after_a_middleware_has_timed_out(rival: Clie
     asyncio.run(main())
 
 
-def test_the_dependency_refuses_a_def_route(servers: Servers) -> None:
-    example = run_example("AccountToken")
-
-    @example["app"].post("/{account}", dependencies=[Depends(example["account_token"])])
-    def route() -> None:
-        pass
-
-    assert asyncio.run(post(example["app"], "/10")) == 500
-
-
 def test_a_stream_keeps_its_lock_until_its_body_has_ended(rival: Client) -> None:
-    async def read_statement(account: int, token: int) -> AsyncIterator[str]:
+    async def read_statement(account: int) -> AsyncIterator[str]:
         for _ in range(2):
             yield str(rival.show(f"account/{account}").locked)
 
@@ -145,8 +167,7 @@ def test_a_stream_keeps_its_lock_until_its_body_has_ended(rival: Client) -> None
         async with httpx.AsyncClient(transport=transport, base_url="http://test") as http:
             return (await http.get("/accounts/11/statement")).text
 
-    example = run_example("AccountToken", read_statement=read_statement)
-    exec(recipe("StreamToken"), example)
+    example = run_example("hold_account", read_statement=read_statement)
     assert asyncio.run(get()) == "TrueTrue"
     assert not rival.show("account/11").locked
 
@@ -395,6 +416,46 @@ def test_a_web_worker_leads_again_after_an_error_but_not_after_its_shutdown(riva
     with web_worker(lead=lead, follow=Mock()):
         wait_until(lambda: len(terms) == 2)
     assert len(terms) == 2
+    assert not rival.show("db/leader").locked
+
+
+@pytest.mark.skipif(sys.version_info < (3, 11), reason="it needs `TaskGroup`")
+def test_a_web_worker_leads_again_after_a_loss_that_follows_a_failed_task_group(
+    servers: Servers,
+) -> None:
+    async def lead(leader: Held) -> None:
+        with suppress(Exception):
+            async with asyncio.TaskGroup() as group:
+                group.create_task(AsyncMock(side_effect=ConnectionError)())
+        terms.append(leader.token)
+        await asyncio.Event().wait()
+
+    terms: list[int] = []
+    with web_worker(lead=lead, follow=Mock()):
+        wait_until(lambda: terms)
+        servers.break_lock("db/leader", terms[0])
+        wait_until(lambda: len(terms) == 2)
+
+
+def test_a_web_worker_stops_at_once_as_a_standby_and_as_the_leader_after_its_last_write(
+    rival: Client,
+) -> None:
+    async def lead(leader: Held) -> None:
+        try:
+            steps.append("leads")
+            await asyncio.Event().wait()
+        finally:
+            await asyncio.sleep(0.1)
+            steps.append(f"writes, locked: {rival.show('db/leader').locked}")
+
+    steps: list[str] = []
+    with rival.lock("db/leader"):
+        with web_worker(lead=lead, follow=Mock()):
+            wait_until(lambda: rival.show("db/leader").waiters)
+        wait_until(lambda: not rival.show("db/leader").waiters)
+    with web_worker(lead=lead, follow=Mock()):
+        wait_until(lambda: steps)
+    assert steps == ["leads", "writes, locked: True"]
     assert not rival.show("db/leader").locked
 
 

@@ -189,13 +189,16 @@ impl Service {
 
 mod manual {
     use std::cell::Cell;
+    use std::panic::AssertUnwindSafe;
     use std::sync::Arc;
     use std::time::Duration;
 
+    use futures::FutureExt as _;
     use lockservice::{AcquireError, Clerk, Token};
     use tokio::io::AsyncWriteExt as _;
     use tokio::task::JoinSet;
-    use tokio::time::{sleep, timeout};
+    use tokio::time::{Instant, sleep, timeout};
+    use tokio_util::sync::CancellationToken;
 
     use super::TIMEOUT;
     use crate::alone::Alone;
@@ -204,19 +207,23 @@ mod manual {
     const OUTAGE: Duration = Duration::from_mins(10);
     const TERM: Duration = Duration::from_hours(1);
 
-    async fn candidate(clerk: Clerk) {
+    /// How long the last write of a term takes. Longer than `close` waits for work.
+    const LAST_WRITE: Duration = Duration::from_secs(3);
+
+    async fn candidate(clerk: Clerk, stop: CancellationToken) {
         loop {
             let request = clerk.request("db/leader").value("db-1.example:7000");
-            match request.campaign().await {
-                Ok(guard) => {
-                    let mut term = JoinSet::new();
-                    term.spawn(guard.with_guard(async |guard| lead(guard.token()).await));
-                    eprintln!("no longer leading: {:?}", term.join_next().await);
+            match stop.run_until_cancelled(request.campaign()).await {
+                None | Some(Err(AcquireError::Closed)) => return,
+                Some(Err(error)) => eprintln!("cannot campaign: {error}"),
+                Some(Ok(guard)) => {
+                    let term = guard.with_guard(async |it| lead(it.token(), stop.clone()).await);
+                    let ended = AssertUnwindSafe(term).catch_unwind().await;
+                    eprintln!("no longer leading: {ended:?}");
                 }
-                Err(AcquireError::Closed) => return,
-                Err(error) => eprintln!("cannot campaign: {error}"),
             }
-            sleep(Duration::from_secs(1)).await;
+            let pause = sleep(Duration::from_secs(1));
+            stop.run_until_cancelled(pause).await;
         }
     }
 
@@ -227,9 +234,10 @@ mod manual {
         static LEADERS: Arc<()> = Arc::new(());
     }
 
-    async fn lead(_: Token) {
+    async fn lead(_: Token, stop: CancellationToken) {
         let _leader = LEADERS.with(Arc::clone);
-        sleep(TERM).await;
+        stop.run_until_cancelled(sleep(TERM)).await;
+        sleep(LAST_WRITE).await;
         assert!(!PANICS.get(), "the test has ordered this panic");
     }
 
@@ -265,7 +273,7 @@ mod manual {
     #[tokio::test(start_paused = true)]
     async fn the_candidate_leads_again_after_an_outage_and_after_an_error() {
         let mut server = Alone::start().await;
-        tokio::spawn(candidate(server.clerk().await));
+        tokio::spawn(candidate(server.clerk().await, CancellationToken::new()));
         term_after(&server, TIMEOUT).await;
         server.kill();
         sleep(OUTAGE).await;
@@ -280,7 +288,7 @@ mod manual {
     async fn the_candidate_leads_again_after_its_work_until_its_clerk_is_closed() {
         let server = Alone::start().await;
         let clerk = server.clerk().await;
-        let task = tokio::spawn(candidate(clerk.clone()));
+        let task = tokio::spawn(candidate(clerk.clone(), CancellationToken::new()));
         let first = term_after(&server, TIMEOUT).await;
         assert!(term_after(&server, TERM).await > first);
         clerk.close().await;
@@ -291,7 +299,7 @@ mod manual {
     async fn the_candidate_leads_again_after_a_panic() {
         let server = Alone::start().await;
         PANICS.set(true);
-        tokio::spawn(candidate(server.clerk().await));
+        tokio::spawn(candidate(server.clerk().await, CancellationToken::new()));
         let first = term_after(&server, TIMEOUT).await;
         assert!(term_after(&server, TERM).await > first);
     }
@@ -300,7 +308,7 @@ mod manual {
     async fn a_term_ends_with_a_break_and_with_its_candidate() {
         let server = Alone::start().await;
         let operator = server.clerk().await;
-        let task = tokio::spawn(candidate(server.clerk().await));
+        let task = tokio::spawn(candidate(server.clerk().await, CancellationToken::new()));
         let first = term_after(&server, TIMEOUT).await;
         let broken = operator.break_lock("db/leader", first, "a test").await;
         assert!(broken.is_ok());
@@ -312,6 +320,32 @@ mod manual {
         assert_eq!(leaders(), 0);
         let tried = operator.try_acquire("db/leader").await;
         assert!(tried.expect("an answer").is_acquired());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stop_ends_a_standby_at_once_and_a_leader_after_its_last_write() {
+        let server = Alone::start().await;
+        let mut replicas = Vec::new();
+        for _ in 0..3 {
+            let clerk = server.clerk().await;
+            let stop = CancellationToken::new();
+            let task = tokio::spawn(candidate(clerk.clone(), stop.clone()));
+            replicas.push(async move {
+                let asked = Instant::now();
+                stop.cancel();
+                task.await.expect("no panic");
+                clerk.close().await;
+                asked.elapsed().as_secs()
+            });
+            sleep(TIMEOUT).await;
+        }
+        let first = term_after(&server, Duration::ZERO).await;
+        assert_eq!(replicas.remove(1).await, 0);
+        let (took, during) =
+            tokio::join!(replicas.remove(0), term_after(&server, LAST_WRITE * 5 / 6));
+        assert_eq!((took, during), (LAST_WRITE.as_secs(), first));
+        assert!(term_after(&server, Duration::from_millis(100)).await > first);
+        assert_eq!(leaders(), 1);
     }
 
     #[test]

@@ -351,7 +351,6 @@ async fn a_stranger_is_told_where_it_is(mut place: TestListener) {
     let page = format!("POST / HTTP/1.1\r\n\r\n{}", "x".repeat(32 * 1024));
     for words in [page.as_bytes(), b"\n", b"lockserf"] {
         let mut stranger = place.connect().await;
-        stranger.write_all(words).await.expect("sent");
         let mut server = place.accept().await;
         let mut heard = String::new();
         let (greeted, heard_all) = tokio::join!(
@@ -361,6 +360,7 @@ async fn a_stranger_is_told_where_it_is(mut place: TestListener) {
                 greeted
             },
             async {
+                stranger.write_all(words).await.expect("sent");
                 stranger.shutdown().await.expect("sent");
                 stranger.read_to_string(&mut heard).await
             }

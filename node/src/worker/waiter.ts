@@ -155,8 +155,9 @@ export class Waiter {
     const isLast = endsAtLimit && timeLeft > 0 && timeLeft <= renewalInterval;
     session.isWaitingOut = Boolean(isLast) && session.size === 1 && lease <= WAITER_LEASE_MS;
     if (session.isWaitingOut) return this.#ask(timeLeft, waitOut);
-    // Past the limit, either `conclude` is about to be called, or the place has an heir. So the
-    // polls begin short, and double.
+    // After the time limit, the wait is about to end, unless another caller has taken over its
+    // place in the queue. So each poll lasts as long as the limit is overdue, and thus twice as
+    // long as the poll before it.
     return this.#ask(Math.min(Math.abs(timeLeft), renewalInterval));
   }
 

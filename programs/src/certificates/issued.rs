@@ -48,7 +48,9 @@ impl Issued {
             })
         });
         // A certificate without extended key usages would be valid for every usage.
-        (issued.ok()).filter(|it| !it.names.is_empty() && !it.usages.is_empty())
+        issued
+            .ok()
+            .filter(|it| !it.names.is_empty() && !it.usages.is_empty())
     }
 
     fn read(reader: BERReader<'_, '_>) -> ASN1Result<Self> {

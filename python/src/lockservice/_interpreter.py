@@ -94,8 +94,10 @@ class Attempt:
         self.has_failed = error is not None
         if not (self.has_failed and self._frame and "release" in self._frame.f_code.co_names):
             self._caller = None
-        # The frame keeps the function's variables alive, but also its identity from a later call.
-        # A try does without: mistaken for that call's, it only protects the block of another.
+        # Keeping the frame keeps the caller's variables alive. But it also stops a later call from
+        # getting a frame with the same id, and so from being taken for this failed one. A failed
+        # try drops the frame anyway: there, such a mix-up only keeps a `release` from freeing a
+        # lock that another block holds.
         if not (self._caller and self.waits):
             self._frame = None
         return isinstance(error, LockTimeout)

@@ -98,7 +98,9 @@ where
             let servers = self.permit.servers();
             let _number = self.number;
             let first = first.or_else(|| servers.first_attempt(&self.request, &self.limit));
-            (servers.await_or_fail_over(&self.request, &self.limit, first, self.unless)).await
+            servers
+                .await_or_fail_over(&self.request, &self.limit, first, self.unless)
+                .await
         })
     }
 }

@@ -112,7 +112,9 @@ impl PendingReleases {
             return;
         }
         let state = locked(&self.state);
-        let waited = (self.none_left).wait_timeout_while(state, EXIT_TIMEOUT, |it| it.count > 0);
+        let waited = self
+            .none_left
+            .wait_timeout_while(state, EXIT_TIMEOUT, |it| it.count > 0);
         if unpoisoned(waited).1.timed_out() {
             GAVE_UP.set(Some(Instant::now()));
         }
@@ -123,7 +125,10 @@ impl PendingRelease {
     /// Wakes the requests that wait for this release.
     pub(in crate::clerk) fn unblock(&mut self) {
         let remove = |key| locked(&self.releases.state).by_name.remove(&key);
-        (self.key.take().and_then(remove)).inspect(CancellationToken::cancel);
+        self.key
+            .take()
+            .and_then(remove)
+            .inspect(CancellationToken::cancel);
     }
 }
 

@@ -290,7 +290,9 @@ impl RenewalState {
     /// whole interval, and then all its holders would hedge. With the delay, the fleet renews less
     /// often instead.
     pub(in crate::clerk) fn delay(self) -> Duration {
-        let queued = (self.last_round_trip).saturating_sub(self.lease / ROUND_TRIPS_IN_LEASE);
+        let queued = self
+            .last_round_trip
+            .saturating_sub(self.lease / ROUND_TRIPS_IN_LEASE);
         // The delay is capped, so that a reply as slow as the last one still arrives before the
         // probe is due.
         queued.min((self.lease / RENEWALS_IN_LEASE).saturating_sub(self.last_round_trip))

@@ -399,7 +399,8 @@ impl TimedRequest {
             error,
             AcquireError::Unavailable(Unavailable::Unanswered { .. })
         );
-        (self.limit).filter(|it| lacks_reply && self.limits_reply && Instant::now() >= it.deadline)
+        self.limit
+            .filter(|it| lacks_reply && self.limits_reply && Instant::now() >= it.deadline)
     }
 
     /// Replaces an `error` that blames the servers for time that was spent in the clerk's queue.
@@ -414,7 +415,11 @@ impl TimedRequest {
         AcquireError::TimedOut {
             name: name.clone(),
             after: waited.map_or(Duration::ZERO, |limit| limit.after),
-            is_own: (self.clerk.shared.own).exclude(name, self.mode, self.attributes.weight.get()),
+            is_own: self
+                .clerk
+                .shared
+                .own
+                .exclude(name, self.mode, self.attributes.weight.get()),
         }
     }
 

@@ -61,8 +61,9 @@ pub(super) async fn renew_and_close(session: &Arc<LeasedSession>, servers: &Arc<
 /// Retries until a server has closed the session, or its lease has freed its locks anyway.
 async fn close_within_a_lease(session: &LeasedSession, servers: &Arc<ServerList>) {
     let lease = TimeLimit::new(session.lease.duration.max(CLOSE_SESSION_TIMEOUT));
-    while let Err(error) =
-        (session.close(servers, TimeLimit::new(CALL_TIMEOUT).within(lease))).await
+    while let Err(error) = session
+        .close(servers, TimeLimit::new(CALL_TIMEOUT).within(lease))
+        .await
     {
         if matches!(error, AskError::Permanent { .. })
             || Instant::now() + RETRY_DELAY_MAX >= lease.deadline

@@ -237,7 +237,11 @@ async fn a_task_that_spawns_the_work_of_its_guards_is_not_warned() {
     let clerk = pair.clerk().await;
     let (warnings, _keeps) = Log::keep(Level::WARN);
     let reader = clerk.request("x").shared().acquire().await;
-    tokio::spawn((reader.expect("granted")).with_guard(async |_| sleep(4 * LIMIT).await));
+    tokio::spawn(
+        reader
+            .expect("granted")
+            .with_guard(async |_| sleep(4 * LIMIT).await),
+    );
     read_behind_a_writer(&pair, &clerk, 10_000).await;
     let mutex = clerk.mutex("y").expect("a name");
     for _ in 0..3 {

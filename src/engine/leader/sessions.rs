@@ -143,7 +143,9 @@ pub(super) fn current_lease(
 pub(super) fn lease_for_polls(machine: &Machine, session: SessionId, lease: Lease) -> Lease {
     let is_brief = |info| waits_briefly(info) || waits_briefly_at_gateway(info);
     let brief = Lease::new(WAITER_LEASE).ok();
-    (brief.filter(|_| machine.session(session).is_some_and(is_brief))).unwrap_or(lease)
+    brief
+        .filter(|_| machine.session(session).is_some_and(is_brief))
+        .unwrap_or(lease)
 }
 
 /// Whether the lease of a session is shorter while it only waits.

@@ -631,7 +631,8 @@ impl Model {
         let sessions: BTreeMap<_, _> = machine.sessions().collect();
         assert_eq!(
             sessions,
-            (self.sessions.iter())
+            self.sessions
+                .iter()
                 .map(|(number, session_id)| (*number, session_id.info()))
                 .collect()
         );

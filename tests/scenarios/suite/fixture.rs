@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use lockservice::clerk::Clerk;
-use lockservice::config::HEDGE_DELAY;
 use lockservice::testkit::{Proxy, RecordedClerk, Recorder, Verb, invariants, wait_until};
 use lockservice::transport::Servers;
 use lockservice::types::{OpNumber, ServerId};
 
 use super::engines::Replicas;
+
+/// How long a clerk waits for one server before it asks the next one too.
+pub(crate) const HEDGE_DELAY: Duration = Duration::from_millis(300);
 
 /// Whole servers, and the history of their clients.
 pub(crate) struct Fixture {

@@ -7,18 +7,20 @@
 
 use std::time::Duration;
 
-use lockservice::config::{ATTEMPT_TIMEOUT, HEDGE_DELAY};
 use lockservice::testkit::{RecordedClerk, Verb, wait_until};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::engines::Replicas;
-use super::fixture::{Fixture, ask, lock};
+use super::fixture::{Fixture, HEDGE_DELAY, ask, lock};
+
+/// After this time, a clerk tries the next server whatever its hedge delay.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Time from the lost reply to the kill.
 const DEAF: Duration = Duration::from_secs(2);
 
-/// Time between two rounds of the bystanders' calls. There are one or two hundred rounds meanwhile.
+/// Time between two rounds of the other clients' calls. There are up to 200 rounds meanwhile.
 const PACE: Duration = Duration::from_millis(10);
 
 /// The call whose reply is lost, and the answer that its first execution gives.
@@ -58,9 +60,9 @@ impl LostReply {
         // At this point, existing connections to the leader get no replies, and the leader accepts
         // no new connections.
         let late = fixture.client().await;
-        bystand_until(gone, [&early, &late], &mut locks).await;
+        change_locks_until(gone, [&early, &late], &mut locks).await;
         assert_eq!(impatient_call.await.expect("no panic"), self.answer);
-        self.tempt(&early, &mut locks[0]).await;
+        self.reverse_the_answer(&early, &mut locks[0]).await;
         assert!(!patient_call.is_finished() || asked.elapsed() >= ATTEMPT_TIMEOUT);
 
         let silent = fixture.front().traffic();
@@ -119,7 +121,7 @@ impl LostReply {
     }
 
     /// Changes the lock so that a second execution would give the opposite answer.
-    async fn tempt(self, client: &RecordedClerk, lock: &mut Lock) {
+    async fn reverse_the_answer(self, client: &RecordedClerk, lock: &mut Lock) {
         if lock.answer(self.verb) == self.answer {
             lock.change(client).await;
         }
@@ -140,14 +142,14 @@ impl Lock {
 
     /// Makes a call that must return false, and then one that must change the lock.
     async fn change(&mut self, client: &RecordedClerk) {
-        let (vain, change) = if self.held {
+        let (refused, change) = if self.held {
             (Verb::Lock, Verb::Unlock)
         } else {
             (Verb::Unlock, Verb::Lock)
         };
         assert!(
-            !ask(client, vain, self.name).await,
-            "{vain:?} {}",
+            !ask(client, refused, self.name).await,
+            "{refused:?} {}",
             self.name
         );
         assert!(
@@ -160,7 +162,7 @@ impl Lock {
 }
 
 /// Lets the clients change all locks in turn until `end`, each at least once.
-async fn bystand_until(end: Instant, clients: [&RecordedClerk; 2], locks: &mut [Lock; 2]) {
+async fn change_locks_until(end: Instant, clients: [&RecordedClerk; 2], locks: &mut [Lock; 2]) {
     let mut pace = interval(PACE);
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {

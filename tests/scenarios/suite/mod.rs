@@ -26,13 +26,15 @@ macro_rules! scenarios {
         scenarios! {
             basic_lock_unlock => failures::none($servers),
             primary_failure => failures::of_the_primary($servers),
-            primary_failure_just_before_reply_1 => LOCK_THAT_SUCCEEDS.run($servers),
-            primary_failure_just_before_reply_2 =>
+            primary_failure_just_before_reply_1_lock_of_a_free_name =>
+                LOCK_THAT_SUCCEEDS.run($servers),
+            primary_failure_just_before_reply_2_lock_of_its_own_name =>
                 LOCK_THAT_THE_SAME_CLIENT_HOLDS.run($servers),
-            primary_failure_just_before_reply_3 =>
+            primary_failure_just_before_reply_3_lock_of_another_clients_name =>
                 LOCK_THAT_ANOTHER_CLIENT_HOLDS.run($servers),
-            primary_failure_just_before_reply_4 => UNLOCK_THAT_FAILS.run($servers),
-            primary_failure_just_before_reply_5 =>
+            primary_failure_just_before_reply_4_unlock_of_a_free_name =>
+                UNLOCK_THAT_FAILS.run($servers),
+            primary_failure_just_before_reply_5_unlock_of_another_clients_name =>
                 UNLOCK_OF_ANOTHER_CLIENTS_LOCK.run($servers),
             backup_failure => failures::of_the_backup($servers),
             multiple_clients_with_primary_failure =>

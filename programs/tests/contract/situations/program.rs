@@ -72,6 +72,8 @@ pub(super) fn all() -> Vec<Situation> {
     let mut all = vec![Situation::new("killed/waiter", killed_waiter).with_proxies()];
     all.extend(slow.map(|it| it.lease(SHORT_LEASE)));
     all.extend(quick.map(Situation::quick));
+    // Only Linux has timeout(1), and only there does `lockc run` end the command's subgroups.
+    all.retain(|it| cfg!(target_os = "linux") || it.nesting != Some(IN_SUBGROUP));
     all
 }
 

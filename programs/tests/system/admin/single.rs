@@ -63,6 +63,10 @@ async fn only_requests_that_name_this_machine_get_answers() {
 /// The server hangs because its service manager reads nothing. The readiness notification is the
 /// last step before the server runs.
 #[tokio::test]
+#[cfg_attr(
+    not(target_os = "linux"),
+    ignore = "a full datagram socket does not block its sender"
+)]
 async fn a_server_that_hangs_answers_that_it_does() {
     let testbed = Testbed::on_sockets(&["a", "b"]);
     let socket = testbed.path().join("manager");

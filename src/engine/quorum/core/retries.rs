@@ -30,7 +30,9 @@ impl CallKey {
         if let Request::OpenSession { client, terms } = request {
             let clerk = *client;
             let has_lease = terms.is_some();
-            return (clerk.confirms_grants()).then_some(Self::Open { clerk, has_lease });
+            return clerk
+                .confirms_grants()
+                .then_some(Self::Open { clerk, has_lease });
         }
         if let Request::CloseSession { client, session } = request {
             return Some(Self::Close(*session, *client));

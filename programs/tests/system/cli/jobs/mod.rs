@@ -2,6 +2,7 @@
 //! test runs on a pair and on a cluster at the same time.
 
 mod any;
+mod entrypoint;
 mod help;
 mod once;
 mod records;

@@ -137,11 +137,12 @@ async fn replicas_migrate_once_and_again_after_a_rollback() {
 
 #[tokio::test]
 async fn the_line_for_sudo_keeps_the_servers_and_runs_the_job_as_its_user() {
-    if !succeeds(&["sudo", "-n", "-E", "runuser", "-u", "nobody", "--", "true"]) {
+    if !succeeds(&["sudo", "-n", "runuser", "-u", "nobody", "--", "true"]) {
         return skip_without_root("it needs root and sudo, to run a job as another user");
     }
     let page = include_str!("../../../../../docs/processes.md");
-    let line = page.lines().find(|it| it.starts_with("sudo -E lockc run"));
+    let mut blocks = page.split("```").filter_map(|it| it.strip_prefix("sh\n"));
+    let line = blocks.find(|it| it.starts_with("sudo "));
     // sudo has a search path of its own.
     let line = line.expect("a line for sudo").replace("lockc", LOCKC);
     let line = line.replace("-u app -- ./job", "-u nobody -- id -un");

@@ -47,7 +47,7 @@ impl Kind {
                 Change::Append(indexes.map(|index| entry(term, index, length)).collect())
             }
             Self::Truncate(entries) => {
-                let left = (next.saturating_sub(entries)).checked_sub(1);
+                let left = next.saturating_sub(entries).checked_sub(1);
                 Change::TruncateAfter(left.max(purged))
             }
             Self::Purge(entries) => Change::Purge(LogPosition {
