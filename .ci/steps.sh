@@ -155,7 +155,7 @@ check_scripts() {
     from_pypi mypy
     shellcheck "${shell[@]}" {.ci,scripts}/*.sh
     for script in "${python[@]}" scripts/{,packages/}*.py; do
-        ruff check --no-cache --line-length 100 --select E,F,W,B,I "$script"
+        ruff check --no-cache --target-version py311 --line-length 100 --select E,F,W,B,I "$script"
         MYPYPATH=scripts mypy --strict --cache-dir target/mypy "$script"
     done
     from_conda actionlint || { skip "the workflows are not checked: no actionlint" && return; }
