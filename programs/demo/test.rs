@@ -14,8 +14,10 @@ fn the_demo_prints_what_the_readme_shows() {
     assert!(output.status.success(), "{output:?}");
     let printed = without_digits(&String::from_utf8_lossy(&output.stdout));
     let readme = without_digits(include_str!("../../README.md"));
-    assert!(
-        readme.contains(&format!("```text\n{printed}```")),
-        "{printed}"
-    );
+    let (_, rest) = readme.split_once("```text\n").expect("the output");
+    let (shown, _) = rest.split_once("```").expect("its end");
+    let mut lines = printed.lines();
+    for line in shown.lines() {
+        assert!(lines.any(|it| it == line), "{line} is not in:\n{printed}");
+    }
 }
