@@ -18,7 +18,7 @@ use crate::nginx::Nginx;
 use crate::protocol::{RUNNING, Time};
 use crate::servers::Servers;
 use crate::settings::Settings;
-use crate::ways::{Language, Way};
+use crate::ways::Language;
 
 pub(crate) struct Stage {
     /// The rival, and then two clients of each language: a direct one, and one behind proxies.
