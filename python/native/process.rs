@@ -178,7 +178,10 @@ pub(crate) fn pause(py: Python<'_>) -> Pause {
     let (resume, resumed) = sync_channel(1);
     let Some(process) = Process::running() else {
         let mut forks = locked(&EARLY_FORKS);
-        forks.retain(|it| it.get().is_ok_and(|it| it.try_recv() == Err(TryRecvError::Empty)));
+        forks.retain(|it| {
+            it.get()
+                .is_ok_and(|it| it.try_recv() == Err(TryRecvError::Empty))
+        });
         forks.push(Local::new(resumed));
         return Pause(Local::new(resume));
     };
