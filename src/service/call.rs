@@ -14,10 +14,11 @@ pub struct CallId {
     /// The session that the client opened.
     pub session: SessionId,
     /// The sequence number of the call in that session. It must be less than 4,096 ahead of
-    /// `first_incomplete`, or the call gets [`Refusal::WindowFull`].
+    /// `first_incomplete`, or the call gets [`WindowFull`](crate::clerk::Refusal::WindowFull).
     pub seq: Seq,
     /// The lowest sequence number that the client may still retry: at most `seq`. The servers drop
-    /// the results of earlier calls, and refuse those calls with [`Refusal::GivenUp`].
+    /// the results of earlier calls, and refuse those calls with
+    /// [`GivenUp`](crate::clerk::Refusal::GivenUp).
     pub first_incomplete: Seq,
 }
 

@@ -301,10 +301,10 @@ impl LockRequest {
     /// limit.
     ///
     /// The time counts from the grant. When it ends, the guard is [lost](LockGuard::lost) with
-    /// [`LossReason::HeldTooLong`](crate::clerk::LossReason::HeldTooLong). The lock is released when the
-    /// guard is dropped, and otherwise [a second](crate::config::AT_MOST_MARGIN) later, even if the
-    /// program's threads are blocked (see [`Clerk`]). The clerk's other locks stay held, and so
-    /// does a lock that is [retained](LockGuard::retain) for longer.
+    /// [`LossReason::HeldTooLong`](crate::clerk::LossReason::HeldTooLong). The lock is released
+    /// when the guard is dropped, and otherwise a second later, even if the program's threads are
+    /// blocked (see [`Clerk`]). The clerk's other locks stay held, and so does a lock that is
+    /// [retained](LockGuard::retain) for longer.
     ///
     /// The clerk enforces the limit, not the servers. If the process dies, the lock stays held
     /// until its [lease](crate::clerk::ClerkBuilder::lease) ends.
