@@ -155,10 +155,9 @@ async fn the_api_top_and_status_say_the_same() {
                 server["digest"].take();
                 server["member"].take();
             }
-            status
-                .as_object_mut()
-                .expect("an object")
-                .remove("messages");
+            let fields = status.as_object_mut().expect("an object");
+            fields.remove("messages");
+            fields.remove("own_addresses");
             status
         };
         let lockc = |args: &[&str]| -> Value {
