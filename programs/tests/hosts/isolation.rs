@@ -11,7 +11,8 @@ use tokio::time::sleep;
 use crate::clients::{clerk_of, http_connection, read_status, send, send_acquire};
 use crate::lan::{Host, ISOLATION_ADDRESS, ISOLATION_HOST, Lan, wait};
 use crate::unplugged::{
-    LOCKC, LONG_OUTAGE, SHORT_OUTAGE, acquire, hold_on, lockc, printed, release, wait_for_waiters,
+    LOCKC, LONG_OUTAGE, SHORT_OUTAGE, acquire, hold_on, hold_with_lease, lockc, printed, release,
+    wait_for_waiters,
 };
 
 fn pair(primary: Host) -> Lan {
@@ -53,7 +54,8 @@ fn admin(lan: &Lan, host: Host, path: &str) -> String {
 pub(crate) fn pull_a_cable() {
     const STATES: [&str; 3] = ["server is cut off", "serves alone", "the pair is whole"];
     let lan = pair(Host::A);
-    let worker = hold_on(&lan, Host::C, "contended");
+    // The manual's worker has the default lease.
+    let worker = hold_with_lease(&lan, Host::C, "contended", Duration::from_secs(10));
     for (primary, survivor) in [(Host::A, ServerId::B), (Host::B, ServerId::A)] {
         let last_state = || {
             let log = lan.server(primary).log();

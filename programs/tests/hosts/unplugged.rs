@@ -196,7 +196,11 @@ fn hold(lan: &Lan) -> Child {
 }
 
 pub(crate) fn hold_on(lan: &Lan, host: Host, name: &str) -> Child {
-    let lease = format!("--lease={}", LEASE.as_secs());
+    hold_with_lease(lan, host, name, LEASE)
+}
+
+pub(crate) fn hold_with_lease(lan: &Lan, host: Host, name: &str, lease: Duration) -> Child {
+    let lease = format!("--lease={}", lease.as_secs());
     let run = ["--servers=a:5100,b:5100", "run", &lease, name];
     let args = [run, ["--", "sh", "-c", "echo; exec cat"]].concat();
     let mut holder = lan.spawn(host, LOCKC, &args);
