@@ -6,6 +6,8 @@ use lockservice::testkit::{Pair, PairOptions, wait_until};
 use lockservice::{Clerk, ServerId};
 use tokio::time::timeout;
 
+use crate::suite::fixture::HEDGE_DELAY;
+
 const LIMIT: Duration = Duration::from_millis(250);
 
 /// Returns the answer of `lock`, if it comes in time.
@@ -16,9 +18,10 @@ async fn lock(clerk: &Clerk, name: &str) -> Option<bool> {
 
 #[tokio::test]
 async fn lock_under_a_short_timeout_fails_over_to_the_backup() {
+    assert!(LIMIT < HEDGE_DELAY);
     let mut pair = Pair::start(PairOptions::threads()).await;
     // On a busy machine, a late timer must not turn into a hedge.
-    let builder = Clerk::builder(pair.servers().clone()).hedge_delay(Duration::from_secs(3));
+    let builder = Clerk::builder(pair.servers().clone()).hedge_delay(10 * HEDGE_DELAY);
     let clerk = builder.connect().await.expect("an answer");
     assert_eq!(clerk.lock("x").await, Ok(true));
 

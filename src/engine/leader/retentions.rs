@@ -87,7 +87,7 @@ impl RetentionTimer {
 
 impl Retentions {
     /// Starts the timers of a new leader. Nothing is served meanwhile, so the trees are built from
-    /// sorted lists, which is several times faster than inserting.
+    /// sorted lists, which saves a search for each timer.
     pub(super) fn new(machine: &Machine, now: Now) -> Self {
         let timer = |(token, _)| Some((token, RetentionTimer::of(token, machine, now)?));
         let timers: BTreeMap<_, _> = machine.retentions().filter_map(timer).collect();

@@ -6,7 +6,7 @@
 pub(crate) mod crowd;
 pub(crate) mod engines;
 pub(crate) mod failures;
-mod fixture;
+pub(crate) mod fixture;
 mod lost_reply;
 
 use lockservice::testkit::Verb;
