@@ -1,4 +1,4 @@
-# Alert rules for lockd: load them by `rule_files` in prometheus.yml. docs/monitoring.md explains the
+# Alert rules for lockd: load them by `rule_files` in prometheus.yml. docs/metrics.md explains the
 # metrics. The rules expect the job to be called `lockd`, and one job for each cluster.
 groups:
   - name: lockd

@@ -77,7 +77,7 @@
 //! object with its `ETag`, and give up if its token is higher than yours. Then write it with your
 //! token, on the condition that it is unchanged (`If-Match`, or `If-None-Match: *` for the first
 //! write). If the store refuses, start again with reading. To claim, write the value that you have
-//! read. `docs/leases.md` in the repository has the code.
+//! read. `docs/fencing.md` in the repository has the code.
 //!
 //! # What a token cannot do
 //!

@@ -72,7 +72,8 @@
 //! - Nothing is on disk. If both servers are lost, or the second before the pair is whole again,
 //!   all locks are gone, and a new pair starts with none held.
 //!
-//! A pair is *whole* while both servers have all operations. `docs/pairs.md` lists its failures.
+//! A pair is *whole* while both servers have all operations. `docs/pair-failures.md` lists what
+//! each failure costs.
 //!
 //! # Servers in the same process
 //!
@@ -279,8 +280,12 @@ mod pages {
     struct Readme;
     #[doc = include_str!("../docs/elections.md")]
     struct Elections;
-    #[doc = include_str!("../docs/leases.md")]
-    struct Leases;
+    #[doc = include_str!("../docs/fencing.md")]
+    struct Fencing;
+    #[doc = include_str!("../docs/handlers.md")]
+    struct Handlers;
+    #[doc = include_str!("../docs/job-api.md")]
+    struct JobApi;
     #[cfg(feature = "blocking")]
     #[doc = include_str!("../docs/library.md")]
     struct Library;
@@ -289,6 +294,8 @@ mod pages {
     #[cfg(feature = "_tls")]
     #[doc = include_str!("../docs/security.md")]
     struct Security;
+    #[doc = include_str!("../docs/shutdown.md")]
+    struct Shutdown;
     #[doc = include_str!("../docs/testing.md")]
     struct Testing;
 }

@@ -12,6 +12,36 @@
 //! that, and repeat a run from its [seed](PairOptions::seed). All other servers run in real time,
 //! and the kit panics if the clock is paused. For those, it raises the process's soft limit of file
 //! descriptors to the hard limit.
+//!
+//! # Repeating a run
+//!
+//! A test that fails shows a line such as `to repeat this run, set TESTKIT_SEED=42`. If it shows
+//! one for each of several runtimes, use the last. With that variable, or with that seed in the
+//! options of its first servers, all jitter is the same. A seed is valid for one version of the
+//! code.
+//!
+//! To try many seeds, build one runtime for each seed. On a shared runtime, tasks of the previous
+//! run can still draw jitter, so a seed that fails there need not fail alone.
+//!
+//! A seed does not fix ids, tokens, the time of day, or Tokio's own choices in your code: the
+//! branch of a `select!` without `biased`, and the order in which a `watch` channel wakes several
+//! tasks. The members of a cluster use such channels too, so a cluster's run usually repeats, but
+//! need not.
+//!
+//! # Differences from real hosts
+//!
+//! - To a pair's other server, `stop` looks like a lost host, and not like a hung process whose
+//!   host still answers.
+//! - `unplug` is quicker than a real outage. The kit has no ARP, no TCP backoff and no link that
+//!   fails in one direction.
+//! - `wait_whole` may return just after `unplug`, because no server has noticed the outage yet.
+//! - To get a client on an unplugged server's own host, give a clerk only that server's `address`
+//!   from `pair.reports()`, which `unplug` does not cut off. The clerk also needs
+//!   `.network(pair.network())` and `.discovery(false)`.
+//!
+//! Processes of `lockd` inherit the test's variables. But unless `LOCK_TLS` is set, the kit takes
+//! `LOCK_TLS_CERT`, `LOCK_TLS_KEY` and `LOCK_TLS_CA` for a client's, and keeps them from the
+//! servers.
 
 #[cfg(feature = "quorum")]
 mod cluster;

@@ -113,13 +113,13 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
     },
 
     async "runs the election of the manual after an outage, also broken, stopped and killed"(t) {
-      const source = `${documented("../docs/node.md", "SIGTERM")}
+      const source = `${documented("../docs/shutdown.md", "SIGTERM")}
         const follow = (value) => console.error("following " + value);
         async function lead(token, signal) {
           console.log(String(token));
           await sleep(${PATIENCE.timeout}, undefined, { signal });
         }
-        ${documented("../docs/node.md", "observe(")}`;
+        ${documented("../docs/elections.md", "observe(")}`;
       const file = write("election.mjs", source);
       const first = await runThroughOutages(t, file);
       await servers.break({ name: "db/leader", token: BigInt(await first.line()) });
@@ -138,7 +138,7 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
     },
 
     async "runs the election with the shutdown, which lets the leader end its work"(t) {
-      const source = `${documented("../docs/node.md", "SIGTERM")}
+      const source = `${documented("../docs/shutdown.md", "SIGTERM")}
         const follow = () => {};
         async function lead(token, signal) {
           console.log("leading");
@@ -146,7 +146,7 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
           await sleep(2000);
           console.log("committed");
         }
-        ${documented("../docs/node.md", "observe(").replaceAll("db/leader", "db/stopped")}`;
+        ${documented("../docs/elections.md", "observe(").replaceAll("db/leader", "db/stopped")}`;
       const leader = run(t, write("stopped.mjs", source));
       assert.equal(await leader.line(), "leading");
       leader.child.kill("SIGTERM");
@@ -155,7 +155,8 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
     },
 
     async "runs the test of the manual"(t) {
-      const file = write("billing.test.mjs", documented("../docs/testing.md", "node:test"));
+      const source = documented("../docs/testing-python-node.md", "node:test");
+      const file = write("billing.test.mjs", source);
       const env = { PATH: dirname(LOCKD) + delimiter + String(process.env.PATH) };
       const program = new Program(t, process.execPath, ["--test-reporter=tap", file], { cwd, env });
       assert.match(await program.finish(), /^# pass 2$/m);
@@ -191,7 +192,7 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
       const schedule = ["run", "--once-per=0 3 * * *", "--time-zone=Europe/Berlin"];
       await servers.lockc(...schedule, "--at=2031-04-04", "reports/daily", "--", "true");
       const source = `${clockAt(Date.parse(planned) - 100)}
-        ${documented("../docs/node.md", "node-cron")}
+        ${documented("../docs/job-api.md", "node-cron")}
         time += 1234;
         async function report(date) {
           console.log(date.toISOString());
@@ -211,13 +212,13 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
 
     async "runs the latest scheduled job when a replica starts"(t) {
       const source = `${clockAt(Date.parse("2031-04-05T03:12:34.567Z"))}
-        ${documented("../docs/node.md", "node-cron").replace("reports/daily", "reports/late")}
+        ${documented("../docs/job-api.md", "node-cron").replace("reports/daily", "reports/late")}
         function report(date) { console.log(date.toISOString()); }`;
       assert.equal(await run(t, write("late.mjs", source)).line(), "2031-04-05T01:00:00.000Z");
     },
 
     async "runs the graceful shutdown: a standby exits, and the holder finishes its job"(t) {
-      const source = `${documented("../docs/node.md", "SIGTERM")}
+      const source = `${documented("../docs/shutdown.md", "SIGTERM")}
         async function report({ signal }) {
           console.log("begun");
           await new Promise((resolve) => process.stdin.once("data", resolve));
@@ -247,7 +248,7 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
 
     async "runs the script of the manual once"(t) {
       const source = `import { Client } from "lockservice"; const locks = new Client();
-        const backfill = () => 7; ${documented("../docs/node.md", "data/backfill")}`;
+        const backfill = () => 7; ${documented("../docs/job-api.md", "data/backfill")}`;
       const first = await runThroughOutages(t, write("backfill.mjs", source));
       assert.equal(await first.finish(), "filled: 7");
       assert.equal(await run(t, "backfill.mjs").finish(), "filled before");
@@ -255,7 +256,7 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
 
     async "runs the Express handler of the manual, also broken, hung up on and killed"(t) {
       const socketPath = join(cwd, "express");
-      const source = `${documented("../docs/node.md", "express")}
+      const source = `${documented("../docs/handlers.md", "express")}
         async function book(account, { token, signal }) {
           if (account !== "quick") {
             console.log(account);

@@ -29,15 +29,19 @@ from lockservice import Client, LockLost
 from lockservice.asyncio import Client as AsyncClient
 from lockservice.asyncio import Held
 
+PAGES = [f"docs/{it}.md" for it in ["python", "handlers", "job-api", "elections", "shutdown"]]
 
-def recipe(marker: str, page: str = "docs/python.md") -> str:
-    blocks: list[str] = re.findall(r"```python\n(.*?)```", (ROOT / page).read_text(), re.DOTALL)
+
+def recipe(marker: str, page: str = "") -> str:
+    """Returns the one block that has `marker`, in `page` or else in the manual."""
+    text = "".join((ROOT / it).read_text() for it in ([page] if page else PAGES))
+    blocks: list[str] = re.findall(r"```python\n(.*?)```", text, re.DOTALL)
     (source,) = (block for block in blocks if marker in block)
     return source
 
 
-def run_example(marker: str, page: str = "docs/python.md", **names: object) -> dict[str, Any]:
-    exec(compile(recipe(marker, page), page, "exec", dont_inherit=True), names)
+def run_example(marker: str, page: str = "", **names: object) -> dict[str, Any]:
+    exec(compile(recipe(marker, page), f"<{marker}>", "exec", dont_inherit=True), names)
     return names
 
 
@@ -229,7 +233,7 @@ def test_the_calendar_job_runs_once_a_day_when_the_clocks_change(
 
 
 def test_the_manual_asks_for_the_apscheduler_of_the_tests() -> None:
-    (minimum,) = re.findall(r"Use APScheduler ([\d.]+)", (ROOT / "docs/python.md").read_text())
+    (minimum,) = re.findall(r"Use APScheduler ([\d.]+)", (ROOT / "docs/job-api.md").read_text())
     assert f'"apscheduler>={minimum},' in (ROOT / "python/pyproject.toml").read_text()
 
 
@@ -464,25 +468,6 @@ def test_the_ticket(rival: Client) -> None:
     ticket = run_example("acquire_ticket", ship=ship)["ticket"]
     ship.assert_called_once_with(token=ticket.token)
     assert not rival.lock("orders/7").locked()
-
-
-def test_a_chain_of_tasks_keeps_its_ticket_until_the_last_one_ends(rival: Client) -> None:
-    work = Mock()
-    tasks = run_example(
-        "renew_ticket", pack_parcel=work.pack_parcel, enqueue=work.enqueue, ship=work.ship
-    )
-    ticket = rival.acquire_ticket("orders/8", lease=PATIENCE)
-    tasks["pack"](ticket.secret)
-    assert rival.show("orders/8").locked
-    tasks["send"](ticket.secret)
-    assert not rival.show("orders/8").locked
-    with pytest.raises(LockLost):
-        tasks["pack"](ticket.secret)
-    assert work.mock_calls == [
-        call.pack_parcel(token=ticket.token),
-        call.enqueue(tasks["send"], ticket.secret),
-        call.ship(token=ticket.token),
-    ]
 
 
 def test_the_example_program_runs_against_lockd_dev() -> None:

@@ -32,7 +32,7 @@ def is_listening(address: str) -> bool:
 
 
 def page(language: str, index: int = 0) -> str:
-    text = (ROOT / "docs/testing.md").read_text()
+    text = (ROOT / "docs/testing-python-node.md").read_text()
     return re.findall(rf"```{language}\n(.*?)```", text, re.DOTALL)[index]
 
 

@@ -114,7 +114,7 @@ class FirstYear:
 
     def add_policy(self) -> None:
         assert exit_code(self.holder, "lockc run other -- true") == 0
-        policy, copy, key, _on_one_machine = self.security["Authorization"]
+        policy, copy, key, _on_one_machine = sections("access.md")["Write a policy"]
         self.site.follow([policy, copy, key])
         self.restart()
         for client in self.site.clients:
@@ -128,7 +128,7 @@ class FirstYear:
     def mistype_policy(self) -> None:
         """Runs the blocks as in a terminal, where a failure does not end the script."""
         server, path = self.site.servers[0], "/etc/lockd/access.toml"
-        _, copy, *_ = self.security["Authorization"]
+        _, copy, *_ = sections("access.md")["Write a policy"]
         policy, before = server.run(f"cat {path}"), process(server)
         self.operate("echo typo >>access.toml")
         self.site.workstation.run(f"set +e\n{copy.text}\ntrue", READER)

@@ -1,4 +1,4 @@
-//! The recipes for jobs of `docs/library.md`, through an outage at the start of a job and one at
+//! The manual's recipes for jobs in Rust, through an outage at the start of a job and one at
 //! its end. The clock is paused.
 
 use std::error::Error;
@@ -119,7 +119,11 @@ async fn the_recipe_records_its_jobs() {
 
 #[test]
 fn the_recipes_are_those_of_the_manual() {
-    let functions = include_str!("../../docs/library.md").split("\nasync fn ");
+    let pages = concat!(
+        include_str!("../../docs/job-api.md"),
+        include_str!("../../docs/shutdown.md")
+    );
+    let functions = pages.split("\nasync fn ");
     let functions = functions.filter_map(|it| Some(it.split_once("\n}\n")?.0));
     let jobs: Vec<_> = functions.filter(|it| it.contains("clerk.once")).collect();
     assert_eq!(jobs.len(), 2);

@@ -10,7 +10,7 @@ use lockservice::testkit::{Cluster, ClusterOptions, Faults, Pair, PairOptions, U
 use lockservice::transport::Servers;
 use tokio::time::{Instant, sleep};
 
-const PAGE: &str = include_str!("../../docs/performance.md");
+const PAGE: &str = include_str!("../../docs/internals/benchmarks.md");
 
 /// The time of a slow step. A timer adds a millisecond to each, which the count rounds off.
 const STEP: Duration = Duration::from_millis(30);

@@ -1,4 +1,4 @@
-//! The recipes of `docs/library.md` for work under a lock: after a pause of the process, and in a
+//! The manual's recipes for work under a lock: after a pause of the process, and in a
 //! shutdown.
 
 use std::cell::Cell;
@@ -176,7 +176,10 @@ async fn a_shutdown_keeps_the_lock_of_a_thread_whether_or_not_it_waits_for_the_t
 
 #[test]
 fn the_recipes_are_those_of_the_manual() {
-    let page = include_str!("../../docs/library.md");
+    let page = concat!(
+        include_str!("../../docs/library.md"),
+        include_str!("../../docs/shutdown.md")
+    );
     for (first, after) in [
         ("let guard = clerk.acquire(", "\n\n"),
         ("async fn compact_store", "\n}\n"),

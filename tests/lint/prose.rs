@@ -287,7 +287,7 @@ fn the_readme_names_the_minimum_rust_version() {
 /// No doctest can compile the handler, because only the example depends on axum.
 #[test]
 fn the_axum_handler_of_the_manual_is_that_of_the_example() {
-    let page = include_str!("../../docs/library.md");
+    let page = include_str!("../../docs/handlers.md");
     let (_, rest) = page.split_once("```rust,ignore\n").expect("the handler");
     let (handler, _) = rest.split_once("```").expect("its end");
     assert!(include_str!("../../examples/axum/src/main.rs").contains(handler));

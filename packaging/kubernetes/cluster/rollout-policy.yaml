@@ -1,7 +1,15 @@
 # Makes a rolling update of lockd respect its disruption budget. It needs Kubernetes 1.30.
 #
 # One copy serves all namespaces. It is not in lockd.yaml, so that an installation needs no
-# cluster-scoped rights, and deleting one installation leaves the others protected.
+# cluster-scoped rights, and deleting one installation leaves the others protected. Leave it in
+# place when you uninstall: if it is deleted and created again, it can see outdated budgets until
+# the API server restarts.
+#
+# It protects only pods that have the label `app: lockd`, and a budget that selects it. The
+# controller must use its own service account (`--use-service-account-credentials`).
+#
+# Kubernetes 1.34 waits for `minReadySeconds` after each new pod, so that clients can reconnect.
+# Version 1.31 does not wait, so prefer `OnDelete` there if you have thousands of clients.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:

@@ -13,7 +13,7 @@ use crate::rpc::DialError;
 use crate::service::{Acquired, Refusal};
 use crate::types::{LockName, Token};
 
-const PAGE: &str = include_str!("../../../docs/library.md");
+const PAGE: &str = include_str!("../../../docs/client-events.md");
 
 const SECOND: Duration = Duration::from_secs(1);
 

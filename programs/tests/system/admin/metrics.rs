@@ -17,7 +17,7 @@ use crate::support::edition::{is_long, rounds};
 use crate::support::group::{Group, TIMEOUT};
 use crate::support::vanish::acquire_and_vanish;
 
-const DOCUMENTATION: &str = include_str!("../../../../docs/monitoring.md");
+const DOCUMENTATION: &str = include_str!("../../../../docs/metrics.md");
 
 /// Nobody has the user number 1 here.
 const POLICY: &str = "[[identity]]\nname = 'other'\nuid = [1]";

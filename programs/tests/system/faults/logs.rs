@@ -295,7 +295,7 @@ async fn the_filter_of_the_manual_leaves_out_grants_that_were_only_passed_on() {
     if Command::new("jq").arg("--version").output().is_err() {
         return skip("it needs jq");
     }
-    let page = include_str!("../../../../docs/history.md");
+    let page = include_str!("../../../../docs/internals/server-design.md");
     let (_, rest) = page
         .split_once("lockc history gpu/ --json | jq '")
         .expect("the filter");

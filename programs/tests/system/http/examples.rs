@@ -298,11 +298,13 @@ async fn the_urls_may_be_separated_by_commas() {
     }
 }
 
-/// The shell block of the HTTP page that has `text`.
+/// The shell block of the pages on HTTP that has `text`.
 fn documented(text: &str) -> &'static str {
-    let blocks = include_str!("../../../../docs/http.md")
-        .split("```sh\n")
-        .skip(1);
+    let pages = concat!(
+        include_str!("../../../../docs/http.md"),
+        include_str!("../../../../docs/job-api.md")
+    );
+    let blocks = pages.split("```sh\n").skip(1);
     let mut blocks = blocks.filter_map(|rest| rest.split("```").next());
     blocks.find(|block| block.contains(text)).expect("a block")
 }

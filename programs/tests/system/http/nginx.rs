@@ -17,7 +17,7 @@ const NGINX: &str = "nginx";
 
 /// The manual's configuration, with these addresses and with all files in nginx's prefix.
 fn configuration(listen: &str, servers: &[String]) -> String {
-    let page = include_str!("../../../../docs/http.md");
+    let page = include_str!("../../../../docs/load-balancers.md");
     let (_, rest) = page.split_once("```nginx\n").expect("a block");
     let (recipe, _) = rest.split_once("```").expect("its end");
     let mut recipe = recipe.replace("127.0.0.1:8080", listen);

@@ -5,14 +5,11 @@ use std::time::Duration;
 use super::application::Application;
 use super::site::{CLUSTER, PAIR, Site};
 
-const PAGES: &str = concat!(
-    include_str!("../../../../docs/jobs.md"),
-    include_str!("../../../../docs/operations.md")
-);
+const PAGE: &str = include_str!("../../../../docs/backups.md");
 
 /// Returns the script of the manual that begins with `start`.
 fn script(start: &str) -> &'static str {
-    let mut scripts = PAGES.split("```").filter_map(|it| it.strip_prefix("sh\n"));
+    let mut scripts = PAGE.split("```").filter_map(|it| it.strip_prefix("sh\n"));
     scripts
         .find(|it| it.starts_with(start))
         .expect("the manual has it")

@@ -1,4 +1,4 @@
-//! The first steps that `docs/security.md` describes, word by word.
+//! The first steps that `docs/access.md` describes, word by word.
 
 use std::fs;
 use std::path::Path;
@@ -15,10 +15,9 @@ use crate::support::lockc::Lockc;
 /// A directory with the policy that the page shows.
 fn place() -> TempDir {
     let place = tempfile::tempdir().expect("a directory");
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/security.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/access.md");
     let page = fs::read_to_string(page).expect("text");
-    let (_, section) = page.split_once("## Authorization\n").expect("a section");
-    let (_, policy) = section.split_once("```toml\n").expect("a policy");
+    let (_, policy) = page.split_once("```toml\n").expect("a policy");
     let (policy, _) = policy.split_once("```").expect("its end");
     fs::write(place.path().join("access.toml"), policy).expect("a file");
     place

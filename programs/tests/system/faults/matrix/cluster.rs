@@ -1,4 +1,4 @@
-//! The failures of a cluster, from `docs/clusters.md`.
+//! The failures of a cluster, from `docs/cluster-failures.md`.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _};

@@ -85,8 +85,8 @@ fn assert_waits_for_warnings(told: &Told, logs: &[(Who, &str)]) {
 
 #[test]
 fn the_matrix_has_every_failure_of_the_manual() {
-    let clusters = include_str!("../../../../../docs/clusters.md");
-    let pairs = include_str!("../../../../../docs/pairs.md");
+    let clusters = include_str!("../../../../../docs/cluster-failures.md");
+    let pairs = include_str!("../../../../../docs/pair-failures.md");
     let of_cluster = [cluster::ROWS, cluster::RARER_ROWS].concat();
     for (page, rows) in [(clusters, &of_cluster[..]), (pairs, pair::ROWS)] {
         let (_, table) = page.split_once("| failure |").expect("the table");

@@ -1,5 +1,5 @@
-//! The failures of a pair, from `docs/pairs.md`. Its leader is the primary, and its follower
-//! the backup.
+//! The failures of a pair, from `docs/pair-failures.md`. Its leader is the primary, and its
+//! follower the backup.
 
 use lockservice::testkit::{Proxy, wait_until};
 
