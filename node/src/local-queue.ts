@@ -58,7 +58,10 @@ interface Place {
   caller: Caller;
   since: number;
   isQueued: boolean;
-  /** Whether a server may end it at its caller's limit, so that it suits no other caller. */
+  /**
+   * Whether a server may end this queue entry at its caller's time limit. No other caller can then
+   * inherit the entry.
+   */
   endsAtLimit: boolean;
   /** Whether a limit of the servers has refused it a session. */
   wasLimited?: boolean;

@@ -64,7 +64,10 @@ export class RecordWatch {
     this.#tell(this.#jobs.get(keyOf(job)));
   }
 
-  /** The newest are told first, so that none inherits the place of an earlier one. */
+  /**
+   * Tells the callers that their job is done. The newest come first, so that no caller inherits the
+   * queue entry of an earlier one.
+   */
   #tell(watched: Watched | undefined): void {
     for (const onDone of Array.from(watched?.listeners ?? []).reverse()) onDone();
   }

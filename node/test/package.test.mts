@@ -115,8 +115,8 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
     async "runs the election of the manual after an outage, also broken, stopped and killed"(t) {
       const source = `${documented("../docs/shutdown.md", "SIGTERM")}
         const follow = (value) => console.error("following " + value);
-        async function lead(token, signal) {
-          console.log(String(token));
+        async function lead(leader, signal) {
+          console.log(String(leader.token));
           await sleep(${PATIENCE.timeout}, undefined, { signal });
         }
         ${documented("../docs/elections.md", "observe(")}`;
@@ -140,10 +140,10 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
     async "runs the election with the shutdown, which lets the leader end its work"(t) {
       const source = `${documented("../docs/shutdown.md", "SIGTERM")}
         const follow = () => {};
-        async function lead(token, signal) {
+        async function lead(leader, signal) {
           console.log("leading");
           await new Promise((resolve) => (signal.onabort = resolve));
-          await sleep(2000);
+          await sleep(2000, undefined, { signal: leader.signal });
           console.log("committed");
         }
         ${documented("../docs/elections.md", "observe(").replaceAll("db/leader", "db/stopped")}`;

@@ -388,9 +388,9 @@ def web_worker(**names: Any) -> Iterator[None]:
 def test_a_web_worker_leads_and_follows_again_after_an_outage(
     own_servers: Servers, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async def lead(leader: Held) -> None:
+    async def lead(leader: Held, stop: asyncio.Event) -> None:
         await leader.set_value(phase)
-        await asyncio.Event().wait()
+        await stop.wait()
 
     phase = "before"
     follow = Mock()
@@ -408,11 +408,11 @@ def test_a_web_worker_leads_and_follows_again_after_an_outage(
 
 
 def test_a_web_worker_leads_again_after_an_error_but_not_after_its_shutdown(rival: Client) -> None:
-    async def lead(leader: Held) -> None:
+    async def lead(leader: Held, stop: asyncio.Event) -> None:
         terms.append(leader.token)
         try:
             if len(terms) > 1:
-                await asyncio.Event().wait()
+                await stop.wait()
         finally:
             raise ConnectionError("the database is down")
 
@@ -427,12 +427,12 @@ def test_a_web_worker_leads_again_after_an_error_but_not_after_its_shutdown(riva
 def test_a_web_worker_leads_again_after_a_loss_that_follows_a_failed_task_group(
     servers: Servers,
 ) -> None:
-    async def lead(leader: Held) -> None:
+    async def lead(leader: Held, stop: asyncio.Event) -> None:
         with suppress(Exception):
             async with asyncio.TaskGroup() as group:
                 group.create_task(AsyncMock(side_effect=ConnectionError)())
         terms.append(leader.token)
-        await asyncio.Event().wait()
+        await stop.wait()
 
     terms: list[int] = []
     with web_worker(lead=lead, follow=Mock()):
@@ -444,13 +444,11 @@ def test_a_web_worker_leads_again_after_a_loss_that_follows_a_failed_task_group(
 def test_a_web_worker_stops_at_once_as_a_standby_and_as_the_leader_after_its_last_write(
     rival: Client,
 ) -> None:
-    async def lead(leader: Held) -> None:
-        try:
-            steps.append("leads")
-            await asyncio.Event().wait()
-        finally:
-            await asyncio.sleep(0.1)
-            steps.append(f"writes, locked: {rival.show('db/leader').locked}")
+    async def lead(leader: Held, stop: asyncio.Event) -> None:
+        steps.append("leads")
+        await stop.wait()
+        await asyncio.sleep(0.1)  # a write, which a cancellation would abandon
+        steps.append(f"writes, locked: {rival.show('db/leader').locked}")
 
     steps: list[str] = []
     with rival.lock("db/leader"):

@@ -212,6 +212,9 @@ class FirstYear:
             assert old.name not in shown and self.spare.name in shown, shown
         for server in self.site.servers:
             assert old.name not in server.run("grep ^servers /etc/lockd/lockd.toml")
+        # A reload fails until the new list is in effect.
+        self.restart()
+        self.reload()
 
     def upgrade_and_roll_back(self) -> None:
         page = sections("compatibility.md")

@@ -138,7 +138,7 @@ struct Row {
     end: GrantEnd,
     note: Option<Arc<BreakNote>>,
     keys: Keys,
-    /// The memory of its texts, as if it shared none.
+    /// The bytes of the row's texts, counted in full even if other rows share them.
     text_bytes: u32,
 }
 

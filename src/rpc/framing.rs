@@ -134,8 +134,8 @@ impl<In, Out> Transport<In, Out> {
         self
     }
 
-    /// Notes whether the other side reads. When it starts again, this side reads its messages
-    /// again.
+    /// Turns backpressure on while a write is pending. When it turns off, wakes the task, so that
+    /// reading resumes.
     fn note<T>(&mut self, written: Poll<T>, cx: &Context<'_>) -> Poll<T> {
         let now = match (self.backpressure, written.is_pending()) {
             (Backpressure::Ignored, _) => Backpressure::Ignored,

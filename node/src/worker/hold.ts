@@ -432,7 +432,8 @@ export class Hold implements Entry, Contender, Grantee {
       timeLeft = servers.releasedAt + servers.timing.timeout - now();
     }
     if (outcome?.type === "released") servers.releasedAt = now();
-    // That poll may be at a server that hangs, and is hedged only after its wait.
+    // The release has stalled, so the next waiter's poll may be at a server that hangs. A poll is
+    // hedged only after its wait, which would delay that waiter.
     if (wakesNext && isHedged) this.#contenders.dropPolls();
     this.#end(outcome ?? SILENT);
     if ((await released).type === "failed") await this.#free();

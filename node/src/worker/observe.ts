@@ -12,7 +12,7 @@ export async function observe(
   const wait = version === "" ? 0 : servers.timing.observeWait;
   const request = { method: "GET", path: "/v1/locks/observe", expects: ["version"], wait } as const;
   for (;;) {
-    // One wait at a server that hangs, and one at the next.
+    // The deadline allows for a full wait at a server that hangs, and another at the next server.
     const deadline = now() + 2 * wait + servers.timing.timeout;
     const parameters = { name, version };
     const { body } = await servers.call({ ...request, parameters, deadline, signal });

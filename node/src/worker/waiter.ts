@@ -138,7 +138,10 @@ export class Waiter {
     }
   }
 
-  /** A poll misses the grants to others before its arrival, so a renewal follows it. */
+  /**
+   * Polls for the grant. A poll misses earlier grants to the session's other waiters, so a renewal
+   * follows to find those.
+   */
   #watch(): Promise<bigint | undefined> {
     const session = this.#session;
     if (session.size > 1) {

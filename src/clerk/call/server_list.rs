@@ -87,7 +87,8 @@ struct State {
     refresh: Option<AbortHandle>,
 }
 
-/// The health checks on one runtime. Each has its own, so that an idle one holds up no other.
+/// The health checks on one runtime. Each runtime has its own task, so that an idle runtime delays
+/// no other runtime's checks.
 #[derive(Debug)]
 pub(super) struct HealthChecks {
     pub(super) runtime: runtime::Id,

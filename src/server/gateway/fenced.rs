@@ -107,7 +107,8 @@ const fn fence(id: CallId) -> Request {
     Request::Release { id, acquired }
 }
 
-/// Sends a call that may lose its number to another.
+/// Sends a call whose sequence number another call of the session may have used. `GivenUp` is no
+/// error, because only the next read tells the outcome.
 async fn call(session: &GatewaySession<'_>, request: Request) -> Result<(), Refusal> {
     match session.client.step(request).await {
         Ok(_) | Err(Refusal::GivenUp) => Ok(()),

@@ -135,7 +135,8 @@ impl WatchdogLoop {
         })
     }
 
-    /// Tells the job that its lock ends. A job that is ending already keeps its time and its reach.
+    /// Tells the job that its lock ends. If the grace period has begun already, neither the time of
+    /// the kill nor the set of process groups changes.
     fn cut(&mut self, now: Moment, is_announced: bool) {
         let Some(job) = &mut self.job else {
             return;
