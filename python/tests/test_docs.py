@@ -277,7 +277,7 @@ def test_each_recipe_for_a_job_outlasts_an_outage_at_its_start_and_one_at_its_en
     recipes = {
         "other/hourly": recipe("customers").replace("reports/", "other/") + "hourly()",
         "reports/daily": recipe("CronTrigger") + "scheduler.start(); signal.pause()",
-        "reports/hourly": recipe("stop_waiting"),
+        "reports/hourly": recipe("run_report"),
     }
     judge = Client(timeout=PATIENCE)
     monkeypatch.setenv("LOCK_TIMEOUT", "1")
@@ -293,7 +293,7 @@ def test_each_recipe_for_a_job_outlasts_an_outage_at_its_start_and_one_at_its_en
     assert not any("Traceback" in it.stderr() for it in programs)
 
 
-@pytest.mark.parametrize("marker", ["CronTrigger", "stop_waiting"])
+@pytest.mark.parametrize("marker", ["CronTrigger", "run_report"])
 def test_a_replica_runs_its_job_when_it_starts(
     servers: Servers, start: Start, name: str, marker: str
 ) -> None:
@@ -325,7 +325,7 @@ EXIT_CODES = {signal.SIGTERM: 0, signal.SIGINT: -signal.SIGINT}
 def replica(name: str, job: str = "") -> str:
     # A shell ignores SIGINT in a background command, and its children inherit that.
     ctrl_c = "signal.signal(signal.SIGINT, signal.default_int_handler)"
-    return ctrl_c + AROUND_A_JOB + job + recipe("stop_waiting").replace("reports/hourly", name)
+    return ctrl_c + AROUND_A_JOB + job + recipe("run_report").replace("reports/hourly", name)
 
 
 @pytest.mark.parametrize("number", EXIT_CODES)
@@ -365,7 +365,7 @@ def test_a_shutdown_logs_a_job_that_uses_the_stopped_client(
 
 
 @pytest.mark.parametrize(
-    ("marker", "zone"), [("CronTrigger", "Europe/Berlin"), ("stop_waiting", "UTC")]
+    ("marker", "zone"), [("CronTrigger", "Europe/Berlin"), ("run_report", "UTC")]
 )
 def test_a_schedule_ignores_the_time_zone_of_its_machine(
     start: Start, monkeypatch: pytest.MonkeyPatch, marker: str, zone: str
