@@ -31,6 +31,8 @@ mod owned;
 mod ownership;
 mod queue_entry;
 mod retained;
+#[cfg(feature = "quorum")]
+mod saved;
 mod scan;
 mod session;
 mod session_index;
@@ -64,6 +66,10 @@ pub(crate) use departures::Departures;
 pub use history::{HistorySettings, Unlogged};
 #[cfg(test)]
 pub(crate) use locks::Queue;
+#[cfg(feature = "quorum")]
+pub(crate) use saved::Countdowns;
+#[cfg(feature = "quorum")]
+pub use saved::{HolderConflict, SavedContents, SavedHolder, SavedState};
 pub use session::{DuplicateLookup, SessionInfo};
 pub use snapshot::{Chunk, Snapshot, SnapshotError, SnapshotReceiver};
 pub(crate) use tokens::CLOCK_TOKENS_VERSION;

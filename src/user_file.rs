@@ -42,6 +42,15 @@ impl FileKind {
     /// Saved records of jobs. The limit has room for an export of over a million.
     pub const RECORDS: Self = Self::new("records", 256);
 
+    /// A backup, or an export, that a cluster is restored from.
+    pub const BACKUP: Self = Self::new("backup", 4_096);
+
+    /// The size of the largest file that can be read, in bytes.
+    #[must_use]
+    pub const fn max_bytes(self) -> u64 {
+        self.max_mebibytes << 20
+    }
+
     const fn new(name: &'static str, max_mebibytes: u64) -> Self {
         Self {
             name,
@@ -89,7 +98,7 @@ impl FileKind {
 
     /// Counts the bytes as they arrive, because pipes and devices have no size.
     fn read_limited(self, file: impl Read) -> io::Result<Vec<u8>> {
-        let limit = self.max_mebibytes << 20;
+        let limit = self.max_bytes();
         let mut bytes = Vec::new();
         if file.take(limit + 1).read_to_end(&mut bytes)? as u64 > limit {
             let name = self.name;

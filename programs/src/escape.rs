@@ -18,6 +18,16 @@ pub(super) const fn escaped(text: &str) -> Escaped<'_> {
     Escaped(text)
 }
 
+/// Quotes a path or an address for a command that users paste, if a shell would interpret it.
+pub(super) fn quoted(word: &impl fmt::Display) -> String {
+    let text = word.to_string();
+    let is_plain = |it: char| it.is_alphanumeric() || "/._-:+@%,=*".contains(it);
+    if text.chars().all(is_plain) {
+        return text;
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
 /// See [`escaped`].
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Escaped<'a>(&'a str);

@@ -4,6 +4,7 @@
 
 mod access;
 pub(super) mod args;
+mod backup;
 mod bench;
 mod cert;
 mod complete;
@@ -16,8 +17,6 @@ mod members;
 mod nesting;
 mod once_per;
 mod outage;
-mod phrases;
-mod progress;
 mod request;
 mod run;
 mod schedule;
@@ -103,6 +102,7 @@ async fn run(cli: Cli) -> Exit {
         Command::Why(options) => locks::why(client.reader(), &options).await,
         Command::History(options) => locks::history(client.reader(), &options).await,
         Command::Jobs(options) => jobs::run(client.reader(), options).await,
+        Command::Backup(options) => backup::run(client.reader(), &options).await,
         Command::Break(options) => locks::break_lock(client.operator(), &options).await,
         Command::Watch(options) => locks::watch(client, &options).await,
         Command::Observe(options) => locks::observe(&client, &options).await,

@@ -53,7 +53,8 @@ use self::polls::Polls;
 pub use self::quotas::{QuotaTable, Usage};
 pub(crate) use self::reads::poll_answer;
 use self::reported::ReportedGrants;
-use self::retentions::{Retentions, grant};
+use self::retentions::Retentions;
+pub(crate) use self::retentions::grant;
 use self::sessions::current_lease;
 #[cfg(test)]
 pub(crate) use self::tests::Moments;

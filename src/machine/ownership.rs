@@ -76,7 +76,7 @@ impl Machine {
     }
 
     /// Makes a grant of the lock.
-    fn new_grant(&mut self, issuer: ServerId) -> Grant {
+    pub(super) fn new_grant(&mut self, issuer: ServerId) -> Grant {
         Grant {
             token: Token(revision_after(&mut self.revision, self.op, issuer).0),
             contended: None,

@@ -13,10 +13,10 @@ use self::load::{Load, LoadCounters, Operations, Running};
 pub(super) use self::options::BenchOptions;
 use self::report::{Bench, ServerCost};
 use super::lazy_client::Failure;
-use super::progress::Progress;
 use super::{exit_after, print_either, reports};
 use crate::cluster::Cluster;
 use crate::exit::{Exit, complain};
+use crate::progress::Progress;
 use crate::text::counted;
 
 /// How often the progress is shown.

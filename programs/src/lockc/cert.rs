@@ -9,6 +9,7 @@ use clap::{Args, Subcommand};
 
 use super::{exit_after, print};
 use crate::certificates::{Authority, CertificateError, Subject};
+use crate::escape::quoted;
 use crate::exit::{Exit, complain};
 use lockservice::transport::{Addr, Servers, TlsFiles};
 
@@ -103,7 +104,10 @@ fn carry_out(servers: &Servers, command: &Command) -> Result<String, Certificate
         Command::Renew { dir, name } => sign(dir, |ca| ca.renew(name))?,
         Command::Revoke { dir, name } => {
             let list = Authority::open(dir)?.revoke(name)?;
-            format!("# on each server:\nexport LOCK_TLS_CRL={}", quoted(&list))
+            format!(
+                "# on each server:\nexport LOCK_TLS_CRL={}",
+                quoted(&list.display())
+            )
         }
     })
 }
@@ -137,16 +141,6 @@ fn init(servers: &Servers, dir: &Path, names: &Names) -> Result<String, Certific
 
 /// Returns the `export` command with which a shell uses a certificate.
 fn exports(files: &TlsFiles) -> String {
-    let [cert, key, ca] = [&files.cert, &files.key, &files.ca].map(|path| quoted(path));
+    let [cert, key, ca] = [&files.cert, &files.key, &files.ca].map(|path| quoted(&path.display()));
     format!("export LOCK_TLS_CERT={cert} LOCK_TLS_KEY={key} LOCK_TLS_CA={ca}")
-}
-
-/// Quotes a path if a shell would interpret it in an assignment.
-fn quoted(path: &Path) -> String {
-    let text = path.display().to_string();
-    let is_plain = |it: char| it.is_alphanumeric() || "/._-:+@%,=*".contains(it);
-    if text.chars().all(is_plain) {
-        return text;
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
 }

@@ -4,7 +4,6 @@
 
 mod check;
 mod due;
-mod file;
 mod import;
 mod options;
 mod table;
@@ -16,19 +15,22 @@ use serde_json::to_string_pretty;
 
 use self::options::JobsCommand;
 pub(super) use self::options::JobsOptions;
+use super::backup::list_all;
 use super::lazy_client::{Failure, LazyClient};
 use super::schedule::Period;
-use super::successes::{ended_successes, retained_successes};
+use super::successes::ended_successes;
 use super::{exit_after, print, print_either};
 use crate::exit::{Exit, complain};
 use crate::records::{KeyOrPeriod, Success, split};
+use crate::saved;
 use crate::view::jobs::Jobs;
 use crate::view::table::terminal_width;
 use lockservice::clerk::{Clerk, InspectError};
 
 pub(super) async fn run(mut client: LazyClient, options: JobsOptions) -> Exit {
     if options.command.is_some() && (options.json || !options.prefix.is_empty()) {
-        let problem = "--prefix and --json apply only to `lockc jobs` without a command";
+        let problem = "--prefix and --json apply only to `lockc jobs` without a command; to export \
+                       some records, write `export --prefix`";
         complain("lockc", &problem);
         return Exit::Usage;
     }
@@ -42,7 +44,7 @@ async fn execute(client: &mut LazyClient, options: JobsOptions) -> Result<Exit, 
     Ok(match options.command {
         None => list(&clerk, &options.prefix, options.json).await?,
         Some(JobsCommand::Check(options)) => check::check(&clerk, &options).await?,
-        Some(JobsCommand::Export) => export(&clerk).await?,
+        Some(JobsCommand::Export { prefix }) => export(&clerk, &prefix).await?,
         Some(JobsCommand::Import { file }) => import::import(&clerk, &file).await,
     })
 }
@@ -81,12 +83,12 @@ fn warn_of_mixed_forms(retained: &[Success]) {
 }
 
 /// Prints nothing until it has all records, so that a failure leaves no file that can be imported.
-async fn export(clerk: &Clerk) -> Result<Exit, InspectError> {
-    let successes = retained_successes(clerk, "").await?;
-    if successes.is_empty() {
-        let warning = "warning: the servers have no record that this client may look at";
-        complain("lockc", &warning);
+async fn export(clerk: &Clerk, prefix: &str) -> Result<Exit, Failure> {
+    let locks = list_all(clerk, prefix).await?;
+    let records: Vec<_> = locks.iter().flat_map(Success::retained).collect();
+    if records.is_empty() {
+        complain("lockc", &"warning: the servers have no record to export");
     }
-    let printed = async { print(&file::format(&successes, SystemTime::now().into())?).await };
-    Ok(exit_after(printed.await, Exit::Yes))
+    let text = saved::format(&records, None, SystemTime::now().into());
+    Ok(exit_after(print(&text).await, Exit::Yes))
 }

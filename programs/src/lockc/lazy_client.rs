@@ -43,6 +43,11 @@ pub(super) enum Failure {
     Unanswered(Duration),
     #[error("no server answered within {}; nothing was changed", humantime::format_duration(*.0))]
     NotSeen(Duration),
+    #[error(
+        "the access policy must let this client `look` at `{0}`, or locks would be missing; use \
+         another identity, or for its own records, `lockc jobs export --prefix`"
+    )]
+    PartialView(String),
 }
 
 impl<E> From<E> for Failure
@@ -106,8 +111,10 @@ impl Failure {
     }
 
     pub(super) const fn exit(&self) -> Exit {
-        let Self::Clerk(error) = self else {
-            return Exit::Unavailable;
+        let error = match self {
+            Self::Clerk(error) => error,
+            Self::PartialView(_) => return Exit::Denied,
+            Self::Unanswered(_) | Self::NotSeen(_) => return Exit::Unavailable,
         };
         match error.unavailable() {
             Some(Unavailable::MixedClusters(_)) => return Exit::Usage,

@@ -11,9 +11,9 @@ use tokio::time::{sleep, timeout};
 
 use crate::escape::escaped;
 use crate::exit::complain;
-use crate::lockc::phrases::HolderName;
-use crate::lockc::progress::Line;
+use crate::phrases::HolderName;
 use crate::platform::process_group;
+use crate::progress::Line;
 use lockservice::clerk::{Clerk, InspectError, Unavailable};
 use lockservice::config::CALL_TIMEOUT;
 use lockservice::inspect::LockInfo;

@@ -95,7 +95,10 @@ impl AttemptError {
     }
 
     /// Whether a dial has failed without an answer from a server.
-    pub(in crate::clerk) fn is_unreachable(&self) -> bool {
+    #[doc(hidden)]
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    #[must_use]
+    pub(crate) fn is_unreachable(&self) -> bool {
         use DialError::{Broken, NotAsked, Refused, Unreachable};
         match self {
             Self::NoConnection => true,

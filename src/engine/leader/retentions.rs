@@ -228,7 +228,7 @@ impl Retentions {
 }
 
 /// The token that the session of `id` got for its call `acquired`, if that was granted.
-pub(super) fn grant(machine: &Machine, id: &CallId, acquired: Seq) -> Option<Token> {
+pub(crate) fn grant(machine: &Machine, id: &CallId, acquired: Seq) -> Option<Token> {
     let first = CallId {
         seq: acquired,
         ..*id

@@ -26,10 +26,12 @@ mod error;
 mod frame;
 mod identity;
 mod names;
+mod restore_dir;
 #[cfg(feature = "testkit")]
 pub mod simulated;
 mod snapshot;
 mod spare;
+mod stopped;
 mod system;
 #[cfg(test)]
 mod tests;
@@ -48,7 +50,9 @@ pub(crate) use self::change::{Change, LogEntry, LogPosition, Recovered};
 pub(crate) use self::data_dir::DataDir;
 pub(crate) use self::error::DiskError;
 pub(crate) use self::identity::{DiskId, Format, Identity};
+pub(crate) use self::restore_dir::RestoreDir;
 pub(crate) use self::snapshot::{SnapshotFile, SnapshotStore, SnapshotWriter};
+pub(crate) use self::stopped::StoppedDir;
 pub(crate) use self::wal::{SEGMENT_BYTES, Wal};
 pub(crate) use self::writer::{LogThread, LogWriter};
 

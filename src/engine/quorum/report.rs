@@ -88,9 +88,9 @@ impl Shared {
             sleep(self.timeouts.probe.min(MAX_CHECK_INTERVAL)).await;
             let diagnosis = self.diagnose();
             self.report_outage(diagnosis.role.as_ref().err(), &mut own);
-            // A removed member reports no problems of its peers: they all refuse it, and are right
-            // to.
-            if diagnosis.role != Err(Outage::Removed) {
+            // A removed or displaced member reports no problems of its peers: they all refuse it,
+            // and are right to.
+            if !matches!(diagnosis.role, Err(Outage::Removed | Outage::Displaced(_))) {
                 report_peers(&diagnosis.peers, &mut peers);
             }
         }
@@ -116,7 +116,7 @@ impl Shared {
                 tracing::warn!(
                     "member {me} has not served for {age}: {outage}; start them, or see their \
                      logs; only if they have moved, run `lockc members init` with their new \
-                     addresses"
+                     addresses; if a majority has lost its data, see `lockd restore --help`"
                 );
             }
             (Some(age), _) => tracing::warn!("member {me} has not served for {age}: {outage}"),

@@ -104,6 +104,12 @@ pub(super) enum Outage {
     Removed,
     #[error("the disk has stalled")]
     Stalled,
+    /// Names the address of a member.
+    #[error(
+        "there is no leader, and the server at {0} belongs to another cluster: if the cluster was \
+         restored there, stop this server for good, and move its data away"
+    )]
+    Displaced(String),
     /// Lists the unreachable members.
     #[error("there is no leader: {}", why_leaderless(.0))]
     NoLeader(Vec<String>),
@@ -222,6 +228,9 @@ impl Shared {
     }
 
     fn outage(&self, consensus: &Consensus, peers: &[PeerStatus]) -> Outage {
+        if let Some(peer) = peers.iter().find(|it| consensus.is_displaced(it.member)) {
+            return Outage::Displaced(peer.address.clone());
+        }
         if self.is_removed() {
             return Outage::Removed;
         }

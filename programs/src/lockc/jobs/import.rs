@@ -4,18 +4,17 @@
 //! that ends with its lease, and the next import must not rely on that one.
 
 use std::collections::VecDeque;
-use std::io::stdin;
 use std::path::Path;
 use std::time::SystemTime;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 
-use super::file::{self, Saved};
 use crate::exit::{Exit, complain};
 use crate::lockc::lazy_client::Failure;
 use crate::lockc::print;
 use crate::records::Success;
+use crate::saved::{Saved, SavedFile, read_text};
 use crate::text::counted;
 use lockservice::clerk::{Clerk, Denial, Error, Unavailable};
 use lockservice::types::LockName;
@@ -67,16 +66,18 @@ pub(super) async fn import(clerk: &Clerk, path: &Path) -> Exit {
 }
 
 fn read(path: &Path) -> Result<Vec<Saved>, String> {
-    let is_stdin = path.as_os_str() == "-";
-    let path = if is_stdin { Path::new("stdin") } else { path };
-    let text = if is_stdin {
-        FileKind::RECORDS.read_text_from(stdin(), path)
-    } else {
-        FileKind::RECORDS.read_text(path)
-    };
-    let text = text.map_err(|error| error.to_string())?;
-    let records = file::parse(&text, SystemTime::now().into());
-    records.map_err(|error| format!("cannot import {}: {error}", path.display()))
+    let (path, text) = read_text(FileKind::RECORDS, path).map_err(|error| error.to_string())?;
+    let invalid = |error| format!("cannot import {}: {error}", path.display());
+    let file = SavedFile::parse(&text).map_err(invalid)?;
+    if let Some(backup) = &file.backup
+        && !(backup.unowned.is_empty() && backup.retained.is_empty())
+    {
+        let unowned = counted(backup.unowned.len() as u64, "unowned lock");
+        let retained = counted(backup.retained.len() as u64, "retained lock");
+        let warning = format!("warning: the import leaves out {unowned} and {retained}");
+        complain("lockc", &warning);
+    }
+    file.into_records(SystemTime::now().into()).map_err(invalid)
 }
 
 impl Import<'_> {

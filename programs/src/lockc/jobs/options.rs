@@ -59,9 +59,15 @@ pub(super) enum JobsCommand {
     Check(CheckOptions),
     /// Print the records of all jobs as JSON, for `import`
     ///
-    /// Under an access policy, it has only the records that this client may `look` at. If the
-    /// servers fail meanwhile, it prints nothing.
-    Export,
+    /// If the servers fail meanwhile, it prints nothing. `lockc backup` saves the locks too.
+    ///
+    /// Exit code 0; 69 if no server answered; 77 without the right to `look` at every name, or at
+    /// every name with the prefix.
+    Export {
+        /// Only records with this name prefix
+        #[arg(long, default_value = "", hide_default_value = true, value_parser = prefix)]
+        prefix: String,
+    },
     /// Put saved records back, so that their jobs do not run again
     ///
     /// Each record keeps the time of its success, and ends when it would have ended. The output of
@@ -72,7 +78,8 @@ pub(super) enum JobsCommand {
     /// invalid, and then nothing has changed; 69 if no server answered, or the servers are at a
     /// limit; 77 without the rights to `lock` and `look` at a record.
     Import {
-        /// The output of `lockc jobs export` or `lockc ls --json`, up to 256 MiB; `-` for stdin
+        /// A file of `lockc jobs export`, `lockc backup` or `lockc ls --json`, up to 256 MiB; `-`
+        /// for stdin
         file: PathBuf,
     },
 }

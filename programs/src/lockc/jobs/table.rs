@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use crate::escape::escaped;
-use crate::lockc::phrases::{HolderName, roughly};
+use crate::phrases::{HolderName, roughly};
 use crate::records::KeyOrPeriod;
 use crate::view::jobs::Job;
 use crate::view::table::{Column, table};

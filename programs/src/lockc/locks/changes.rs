@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::view::{mode, value_suffix};
 use crate::escape::escaped;
-use crate::lockc::phrases::HolderName;
+use crate::phrases::HolderName;
 use crate::view::locks::QueueEntryView;
 use lockservice::inspect::{LockChange, LockEvent};
 

@@ -6,8 +6,8 @@ use serde::Serialize;
 
 use super::view::is_forever;
 use crate::escape::escaped;
-use crate::lockc::phrases::{roughly, stamp};
 use crate::lockc::successes::{ended_successes, retained_successes, when_and_by};
+use crate::phrases::{roughly, stamp};
 use crate::records::{Success, prefix_of};
 use crate::view::history::HistoryView;
 use crate::view::locks::WhyView;

@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 use std::time::{Duration, SystemTime};
 
 use crate::escape::escaped;
-use crate::lockc::phrases::{HolderName, roughly, stamp};
+use crate::phrases::{HolderName, roughly, stamp};
 use crate::view::table::{Column, table};
 use lockservice::inspect::{LockInfo, LockMode, QueueEntryInfo};
 use lockservice::types::{ClientAddress, Lifetime, Token, UnixTime};

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use super::view::{headline, holder, unnamed_holders};
 use crate::escape::escaped;
-use crate::lockc::phrases::HolderName;
+use crate::phrases::HolderName;
 use crate::text::counted;
 use lockservice::inspect::{QueueEntryInfo, WaitGraph};
 

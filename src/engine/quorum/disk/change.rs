@@ -137,6 +137,11 @@ impl Recovered {
         last.or(self.purged).map(|at| at.index)
     }
 
+    /// Whether the log continues the snapshot that ends with the entry `last`.
+    pub(super) fn continues(&self, last: LogPosition) -> bool {
+        self.purged == Some(last) || self.entries.iter().any(|entry| entry.at == last)
+    }
+
     pub(super) fn summary(&self) -> Summary {
         Summary {
             vote: self.vote.clone(),

@@ -12,7 +12,7 @@ use rustix::fs::{Access, access};
 use rustix::process::geteuid;
 
 use super::check::check_files;
-use super::names::{LOCK, NEW_IDENTITY, is_own};
+use super::names::{LOCK, is_data, is_own};
 use super::system::{SystemDisk, sync_directory};
 use super::{Disk, DiskError, DiskId, Format, Identity};
 
@@ -57,12 +57,7 @@ impl DataDir {
         // The contents are checked first, so that the permissions of another program's directory
         // are never changed.
         let is_new = identity(path)?.is_none();
-        if must_restrict(path, is_new)? {
-            fs::set_permissions(path, Permissions::from_mode(0o700))
-                .map_err(DiskError::io("restrict the permissions of", path))?;
-            tracing::info!("changed the permissions of {} to 0700", path.display());
-        }
-        let disk = Arc::new(SystemDisk::new(path, Some(lock(path)?)));
+        let disk = claim(path, is_new)?;
         if is_new {
             Identity::draw().write(&*disk)?;
         }
@@ -115,7 +110,18 @@ impl DataDir {
     }
 }
 
-fn make(path: &Path) -> Result<(), DiskError> {
+/// Closes the directory to other users, and locks it.
+pub(super) fn claim(path: &Path, is_new: bool) -> Result<Arc<dyn Disk>, DiskError> {
+    if must_restrict(path, is_new)? {
+        fs::set_permissions(path, Permissions::from_mode(0o700))
+            .map_err(DiskError::io("restrict the permissions of", path))?;
+        tracing::info!("changed the permissions of {} to 0700", path.display());
+    }
+    Ok(Arc::new(SystemDisk::new(path, Some(lock(path)?))))
+}
+
+/// Creates the directory durably, unless it exists.
+pub(super) fn make(path: &Path) -> Result<(), DiskError> {
     if path.is_dir() {
         return Ok(());
     }
@@ -152,15 +158,18 @@ fn must_restrict(path: &Path, is_new: bool) -> Result<bool, DiskError> {
 fn identity(path: &Path) -> Result<Option<Identity>, DiskError> {
     let disk = SystemDisk::new(path, None);
     let names = disk.list()?;
-    let is_data = |name: &String| is_own(name) && name != LOCK && name != NEW_IDENTITY;
-    if names.iter().any(is_data) {
+    if names.iter().any(|name| is_data(name)) {
         return Identity::read(&disk).map(Some);
     }
+    check_no_foreign(path, &names).map(|()| None)
+}
+
+pub(super) fn check_no_foreign(path: &Path, names: &[String]) -> Result<(), DiskError> {
     match names.iter().find(|name| is_foreign(name)) {
         Some(name) => Err(DiskError::Foreign {
             path: path.join(name),
         }),
-        None => Ok(None),
+        None => Ok(()),
     }
 }
 
@@ -199,14 +208,17 @@ fn lock(directory: &Path) -> Result<File, DiskError> {
                 .and_then(|()| write!(file, "{}", process::id()));
             Ok(file)
         }
-        Err(TryLockError::WouldBlock) => {
-            let mut process = String::new();
-            let read = file.read_to_string(&mut process);
-            Err(DiskError::InUse {
-                path: directory.to_owned(),
-                process: read.ok().and_then(|_| process.parse().ok()),
-            })
-        }
+        Err(TryLockError::WouldBlock) => Err(in_use(directory, file)),
         Err(TryLockError::Error(error)) => Err(DiskError::io("lock", &path)(error)),
+    }
+}
+
+/// The error for a directory whose `lock` file another process has locked.
+pub(super) fn in_use(directory: &Path, mut lock: File) -> DiskError {
+    let mut process = String::new();
+    let read = lock.read_to_string(&mut process);
+    DiskError::InUse {
+        path: directory.to_owned(),
+        process: read.ok().and_then(|_| process.parse().ok()),
     }
 }

@@ -11,48 +11,34 @@ use super::names::is_own;
 /// Why the data directory cannot be used. None of these errors passes by itself, so the server must
 /// stop.
 #[derive(Debug, Clone, thiserror::Error)]
+#[error("{}{}", self.problem(), self.advice())]
 pub(crate) enum DiskError {
     /// The system returned an error. Data that was being written may be there or not.
-    #[error("cannot {action} {}: {source}{}", .path.display(), advice(.path, .source))]
     Io {
         action: &'static str,
         path: PathBuf,
         source: Arc<io::Error>,
     },
     /// Durable data cannot be read.
-    #[error("{} is damaged at byte {offset}: {what}; {REPLACE}", .path.display())]
     Damaged {
         path: PathBuf,
         offset: u64,
         what: &'static str,
     },
     /// A durable file is gone.
-    #[error("{} is missing; put it back, or {REPLACE}", .path.display())]
     Missing { path: PathBuf },
     /// Other users can reach the directory.
-    #[error("other users have access to {}; {}", .path.display(), restriction(.path, *.is_new))]
     Exposed { path: PathBuf, is_new: bool },
     /// Another server runs in the directory.
-    #[error(
-        "{} is in use by {}; stop it, or give this server another directory",
-        .path.display(),
-        user(*.process)
-    )]
     InUse { path: PathBuf, process: Option<u32> },
     /// Another version wrote the directory.
-    #[error(
-        "{} has format {format}, which this version cannot read; start it with the \
-         `lockd` that wrote it",
-        .path.display()
-    )]
     OtherFormat { path: PathBuf, format: u32 },
     /// A directory without a member has a file that is not of a server.
-    #[error(
-        "unexpected file in the data directory: {}; move it away if this server is new. The \
-         directory holds no member: if you expected one, correct its path",
-        .path.display()
-    )]
     Foreign { path: PathBuf },
+    /// A restore has begun to fill the directory.
+    Unfinished { path: PathBuf },
+    /// The directory that a restore is to fill has the data of a member.
+    HasData { path: PathBuf },
 }
 
 /// What to do with a server that lost durable data.
@@ -68,6 +54,58 @@ impl DiskError {
             source: Arc::new(source),
         }
     }
+
+    /// What is wrong, without the advice for a server.
+    pub(crate) fn problem(&self) -> String {
+        match self {
+            Self::Io {
+                action,
+                path,
+                source,
+            } => format!("cannot {action} {}: {source}", path.display()),
+            Self::Damaged { path, offset, what } => {
+                format!("{} is damaged at byte {offset}: {what}", path.display())
+            }
+            Self::Missing { path } => format!("{} is missing", path.display()),
+            Self::Exposed { path, .. } => format!("other users have access to {}", path.display()),
+            Self::InUse { path, process } => {
+                format!("{} is in use by {}", path.display(), user(*process))
+            }
+            Self::OtherFormat { path, format } => format!(
+                "{} has format {format}, which this version cannot read",
+                path.display()
+            ),
+            Self::Foreign { path } => {
+                format!("unexpected file in the data directory: {}", path.display())
+            }
+            Self::Unfinished { path } => {
+                format!("a restore has not finished in {}", path.display())
+            }
+            Self::HasData { path } => format!("{} has the data of a member", path.display()),
+        }
+    }
+
+    fn advice(&self) -> String {
+        let advice = match self {
+            Self::Io { path, source, .. } => return io_advice(path, source).to_owned(),
+            Self::Damaged { .. } => REPLACE,
+            Self::Missing { .. } => &format!("put it back, or {REPLACE}"),
+            Self::Exposed { path, is_new } => &restriction(path, *is_new),
+            Self::InUse { .. } => "stop it, or give this server another directory",
+            Self::OtherFormat { .. } => "start it with the `lockd` that wrote it",
+            Self::Foreign { .. } => {
+                "move it away if this server is new. The directory holds no member: if you \
+                 expected one, correct its path"
+            }
+            Self::Unfinished { .. } => "wait for `lockd restore`, or repeat it if it has stopped",
+            Self::HasData { .. } => {
+                "a restore needs an empty data directory. If an earlier restore has filled it, \
+                 start the server. Otherwise move its files to another directory, which can then \
+                 be a source"
+            }
+        };
+        format!("; {advice}")
+    }
 }
 
 /// How to make a directory private. A member that moved to a subdirectory would begin without data.
@@ -80,7 +118,7 @@ fn restriction(path: &Path, is_new: bool) -> String {
     }
 }
 
-fn advice(path: &Path, error: &io::Error) -> &'static str {
+fn io_advice(path: &Path, error: &io::Error) -> &'static str {
     if error.raw_os_error() == Some(Errno::IO.raw_os_error()) {
         return "; the disk may be failing: check it, then start the server again, or replace the \
                 server";

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::names::{IDENTITY, NEW_IDENTITY};
+use super::names::{IDENTITY, NEW_IDENTITY, RESTORING};
 use super::{Disk, DiskError, read_range};
 
 /// The format of all files in the directory. A release refuses an unknown one before it writes.
@@ -44,8 +44,14 @@ impl Identity {
         }
     }
 
+    /// Reads the identity of a disk on which a server can start.
     pub(super) fn read(disk: &dyn Disk) -> Result<Self, DiskError> {
-        if !disk.list()?.iter().any(|name| name == IDENTITY) {
+        let names = disk.list()?;
+        if names.iter().any(|name| name == RESTORING) {
+            let path = disk.path().to_owned();
+            return Err(DiskError::Unfinished { path });
+        }
+        if !names.iter().any(|name| name == IDENTITY) {
             return Err(disk.missing(IDENTITY));
         }
         let file = disk.open(IDENTITY)?;

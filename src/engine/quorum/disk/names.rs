@@ -13,6 +13,9 @@ pub(super) const IDENTITY: &str = "identity";
 /// The name of an identity until it is durable.
 pub(super) const NEW_IDENTITY: &str = "identity.new";
 
+/// An empty file that is there until a restore has finished.
+pub(super) const RESTORING: &str = "restoring";
+
 /// The name of a segment until its first frame is durable.
 pub(super) const NEW_SEGMENT: &str = "log.new";
 
@@ -54,8 +57,13 @@ pub(super) fn is_new_snapshot(name: &str) -> bool {
 
 /// Whether a server writes files of this name.
 pub(super) fn is_own(name: &str) -> bool {
-    [LOCK, IDENTITY, NEW_IDENTITY, NEW_SEGMENT, SPARE].contains(&name)
+    [LOCK, IDENTITY, NEW_IDENTITY, RESTORING, NEW_SEGMENT, SPARE].contains(&name)
         || segment_number(name).is_some()
         || snapshot_position(name).is_some()
         || is_new_snapshot(name)
+}
+
+/// Whether the file is a server's, and more than a crash in its first start can leave.
+pub(super) fn is_data(name: &str) -> bool {
+    is_own(name) && name != LOCK && name != NEW_IDENTITY
 }

@@ -281,6 +281,11 @@ impl SnapshotFile {
         self.0.bytes
     }
 
+    /// When the file was last written.
+    pub(crate) fn written(&self) -> Option<SystemTime> {
+        self.0.written
+    }
+
     /// How long ago the snapshot was written, by the wall clock.
     pub(crate) fn age(&self) -> Option<Duration> {
         let age = self.0.written?.elapsed();

@@ -16,6 +16,8 @@ use super::{Disk, DiskError, DiskFile};
 pub(crate) struct SystemDisk {
     path: PathBuf,
     spare: Spare,
+    /// Whether files are opened for writing too.
+    is_writable: bool,
     /// Holds the lock for as long as anything can write here.
     _lock: Option<Arc<File>>,
 }
@@ -26,7 +28,16 @@ impl SystemDisk {
         Self {
             path: path.to_owned(),
             spare: Spare::new(path.join(SPARE), lock.clone()),
+            is_writable: true,
             _lock: lock,
+        }
+    }
+
+    /// A directory whose files need only be readable.
+    pub(super) fn read_only(path: &Path, lock: Option<File>) -> Self {
+        Self {
+            is_writable: false,
+            ..Self::new(path, lock)
         }
     }
 
@@ -60,7 +71,7 @@ impl Disk for SystemDisk {
     }
 
     fn open(&self, name: &str) -> Result<Arc<dyn DiskFile>, DiskError> {
-        let file = self.file(name, OpenOptions::new().read(true).write(true))?;
+        let file = self.file(name, OpenOptions::new().read(true).write(self.is_writable))?;
         Ok(Arc::new(file))
     }
 

@@ -147,8 +147,7 @@ impl Wal {
         last: LogPosition,
         recovered: &mut Recovered,
     ) -> Result<(), DiskError> {
-        let has_entry = recovered.entries.iter().any(|entry| entry.at == last);
-        if has_entry || recovered.purged == Some(last) {
+        if recovered.continues(last) {
             return Ok(());
         }
         self.write(&[Change::TruncateAfter(Some(last.index)), Change::Purge(last)])?;

@@ -46,6 +46,12 @@ impl Consensus {
         health.is_some_and(|health| health.connected_at.is_none())
     }
 
+    /// Whether a server of another cluster has the address of a member.
+    pub(in crate::engine::quorum) fn is_displaced(&self, member: MemberId) -> bool {
+        let health = self.links.health(member);
+        health.is_some_and(|health| health.is_in_other_cluster)
+    }
+
     pub(in crate::engine::quorum) fn has_connected_majority(&self) -> bool {
         self.is_majority(|member| !self.is_disconnected(member))
     }

@@ -12,10 +12,10 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::read_ahead::read_ahead;
 use super::types::{RaftLogId, RaftMembership, RaftSnapshotMeta, Types, body_of};
-use crate::config::MAX_PAYLOAD_BYTES;
 use crate::engine::quorum::disk::{SnapshotFile, SnapshotStore};
 use crate::engine::quorum::protocol::SnapshotMeta;
-use crate::machine::{Chunk, Machine, SnapshotReceiver};
+use crate::engine::quorum::snapshots::{self, Decoder};
+use crate::machine::Machine;
 use crate::types::Term;
 
 /// How many entries to send to the driver at a time. More would delay its other messages.
@@ -154,15 +154,14 @@ pub(super) fn snapshot_of(snapshot: SnapshotFile) -> io::Result<RaftSnapshot> {
 /// Reads the state from a file. No blocking thread builds it, because an allocator would not reuse
 /// there what the driver's thread has freed.
 async fn read(file: SnapshotFile) -> io::Result<Machine> {
-    let mut receiver = SnapshotReceiver::new();
+    let mut decoder = Decoder::default();
     let mut chunks = read_ahead(file);
     while let Some(chunk) = chunks.recv().await {
-        let chunk: Chunk = postcard::from_bytes(&chunk?).map_err(io::Error::other)?;
-        if let Some(machine) = receiver.add(chunk).map_err(io::Error::other)? {
+        if let Some(machine) = decoder.add(&chunk?)? {
             return Ok(machine);
         }
     }
-    Err(io::Error::other("a snapshot has no last part"))
+    Err(Decoder::incomplete())
 }
 
 /// Writes a snapshot while the state continues to change.
@@ -178,21 +177,10 @@ impl RaftSnapshotBuilder<Types> for Builder {
     async fn build_snapshot(&mut self) -> io::Result<RaftSnapshot> {
         let frozen = self.frozen.take();
         let frozen = frozen.ok_or_else(|| io::Error::other("the snapshot is built already"))?;
-        let mut state = frozen.await.map_err(io::Error::other)?;
+        let state = frozen.await.map_err(io::Error::other)?;
         let meta = SnapshotMeta::from(&self.meta);
-        let at = meta.last.unwrap_or_default().into();
-        let header = postcard::to_stdvec(&meta).map_err(io::Error::other)?;
-        let snapshots = self.snapshots.clone();
-        let write = move || {
-            let mut file = snapshots.begin(at, &header)?;
-            while let Some(chunk) = state.next_chunk(MAX_PAYLOAD_BYTES) {
-                let chunk = postcard::to_stdvec(&chunk).map_err(io::Error::other)?;
-                file.push(&chunk)?;
-            }
-            let file = file.finish()?;
-            snapshots.publish(&file)?;
-            io::Result::Ok(file)
-        };
+        let store = self.snapshots.clone();
+        let write = move || snapshots::write(&store, &meta, state);
         snapshot_of(self.snapshots.disk().run(write).await??)
     }
 }

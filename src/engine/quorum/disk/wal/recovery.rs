@@ -48,17 +48,24 @@ pub(super) fn recover(disk: &dyn Disk, identity: &Identity) -> Result<Option<Log
     Ok(Some(log))
 }
 
-/// Reads the log as [`recover`] does, and changes nothing. Returns only the newest entries.
+/// Reads the log as [`recover`] does, and changes nothing.
+pub(in crate::engine::quorum::disk) fn read(
+    disk: &dyn Disk,
+    identity: &Identity,
+) -> Result<Recovered, DiskError> {
+    Replay::default().recovered(disk, identity)
+}
+
+/// Like [`read`], but returns only the newest entries.
 pub(in crate::engine::quorum::disk) fn verify(
     disk: &dyn Disk,
     identity: &Identity,
 ) -> Result<Recovered, DiskError> {
-    let mut replay = Replay {
+    let replay = Replay {
         forgets_entries: true,
         ..Replay::default()
     };
-    let log = replay.log(disk, identity)?;
-    Ok(log.map(|log| log.recovered).unwrap_or_default())
+    replay.recovered(disk, identity)
 }
 
 /// Writes the last frame again, because it may not be durable: the last run can have ended before
@@ -85,6 +92,11 @@ struct Replay {
 }
 
 impl Replay {
+    fn recovered(mut self, disk: &dyn Disk, identity: &Identity) -> Result<Recovered, DiskError> {
+        let log = self.log(disk, identity)?;
+        Ok(log.map(|log| log.recovered).unwrap_or_default())
+    }
+
     /// Reads all segments. Only a disk that belongs to no cluster may have none.
     fn log(&mut self, disk: &dyn Disk, identity: &Identity) -> Result<Option<Log>, DiskError> {
         let names = disk.list()?;

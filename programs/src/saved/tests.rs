@@ -7,7 +7,14 @@ const EXPORT: &str = r#"{"exported_at":1000,"records":[
 {"record":"c/.once/longest","at":999,"retained_seconds":316224000}
 ]}"#;
 
+/// A backup of version 1, as `lockc backup` wrote it.
+const BACKUP: &str = include_str!("backup-1.json");
+
 const FOREVER: u64 = 3_153_600_000;
+
+fn parse(text: &str, now: UnixTime) -> Result<Vec<Saved>, FormatError> {
+    SavedFile::parse(text)?.into_records(now)
+}
 
 /// The time of each success, and the seconds that its record has left.
 fn read(text: &str, now: u64) -> Vec<(u64, u64)> {
@@ -20,8 +27,8 @@ fn read(text: &str, now: u64) -> Vec<(u64, u64)> {
 fn an_export_is_written_as_it_is_read() {
     let saved = parse(EXPORT, UnixTime(0)).expect("a valid file");
     let successes: Vec<_> = saved.into_iter().map(|it| it.success).collect();
-    assert_eq!(format(&successes, UnixTime(1_000)).expect("JSON"), EXPORT);
-    assert_eq!(read(&format(&[], UnixTime(0)).expect("JSON"), 0), []);
+    assert_eq!(format(&successes, None, UnixTime(1_000)), EXPORT);
+    assert_eq!(read(&format(&[], None, UnixTime(0)), 0), []);
 }
 
 #[test]
@@ -51,10 +58,50 @@ fn a_listing_gives_each_record_its_last_success_and_its_longest_time() {
 
 #[test]
 fn a_file_that_is_cut_off_anywhere_is_refused() {
-    for end in 1..EXPORT.len() {
-        let parsed = parse(&EXPORT[..end], UnixTime(0));
-        assert!(matches!(parsed, Err(FormatError::CutOff)), "{parsed:?}");
+    for text in [EXPORT, BACKUP.trim_end()] {
+        for (end, _) in text.char_indices().skip(1) {
+            let parsed = parse(&text[..end], UnixTime(0));
+            assert!(matches!(parsed, Err(FormatError::CutOff)), "{parsed:?}");
+        }
     }
+}
+
+#[test]
+fn a_backup_of_version_1_is_written_as_it_is_read() {
+    let file = SavedFile::parse(BACKUP).expect("a valid file");
+    let date = file.date.expect("a date");
+    let written = format(&file.records, file.backup.as_ref(), date);
+    assert_eq!(written, BACKUP.trim_end());
+    let contents = file.into_state().expect("a state").contents();
+    let counts = [contents.records, contents.unowned, contents.retained];
+    assert_eq!(counts, [3, 2, 4]);
+    assert_eq!(read(BACKUP, date.0).len(), 3, "an import takes its records");
+}
+
+#[test]
+fn a_backup_with_any_flipped_bit_is_refused_or_says_the_same() {
+    let contents = |text: &str| SavedFile::parse(text).map(|it| (it.date, it.records, it.backup));
+    let original = contents(BACKUP).expect("a valid file");
+    for bit in 0..8 * BACKUP.len() {
+        let mut bytes = BACKUP.as_bytes().to_vec();
+        bytes[bit / 8] ^= 1 << (bit % 8);
+        if let Ok(Ok(read)) = str::from_utf8(&bytes).map(contents) {
+            assert_eq!(read, original, "byte {}", bit / 8);
+        }
+    }
+}
+
+#[test]
+fn a_backup_may_have_another_layout() {
+    let value: serde_json::Value = serde_json::from_str(BACKUP).expect("JSON");
+    let file = SavedFile::parse(&format!("{value:#}").replace('\n', "\r\n"));
+    assert!(file.expect("a valid file").backup.is_some());
+}
+
+#[test]
+fn a_listing_is_no_source_of_a_restore() {
+    let listing = SavedFile::parse(r#"{"locks": []}"#).expect("a valid file");
+    assert!(matches!(listing.into_state(), Err(FormatError::Undated)));
 }
 
 #[test]
@@ -63,6 +110,7 @@ fn an_invalid_file_is_refused_with_the_cause() {
         (" \r\n", "is empty"),
         (r#"{"jobs": []}"#, "expected the output"),
         (r#"{"locks": [], "truncated": true}"#, "cut off"),
+        (r#"{"version": 2, "records": {}}"#, "has version 2"),
         (&EXPORT.repeat(2), "at line 5"),
         (&EXPORT.replace("c/.once", "c"), "`c/longest` must have"),
         (&EXPORT.replace("901", "1933124400000"), "in seconds"),

@@ -17,11 +17,11 @@ const USUAL_WIDTH: u16 = 80;
 
 /// A progress bar. Dropping it clears the line.
 #[derive(Debug)]
-pub(super) struct Progress(ProgressBar);
+pub(crate) struct Progress(ProgressBar);
 
 impl Progress {
     /// Starts a stage that lasts for `duration`.
-    pub(super) fn new(stage: &'static str, duration: Duration) -> Self {
+    pub(crate) fn new(stage: &'static str, duration: Duration) -> Self {
         let bar = ProgressBar::with_draw_target(Some(millis(duration)), target());
         let bar = bar.with_message(stage);
         match ProgressStyle::with_template("{msg} {elapsed} [{wide_bar}] {prefix}") {
@@ -32,7 +32,7 @@ impl Progress {
     }
 
     /// Shows how much of the duration has passed, and a remark.
-    pub(super) fn show(&self, over: Duration, remark: String) {
+    pub(crate) fn show(&self, over: Duration, remark: String) {
         self.0.set_position(millis(over));
         self.0.set_prefix(remark);
     }
@@ -46,10 +46,10 @@ impl Drop for Progress {
 
 /// A line for one message after another. Dropping it clears the line.
 #[derive(Debug)]
-pub(super) struct Line(ProgressBar);
+pub(crate) struct Line(ProgressBar);
 
 impl Line {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let bar = ProgressBar::with_draw_target(None, target());
         match ProgressStyle::with_template("{wide_msg}") {
             Ok(style) => Self(bar.with_style(style)),
@@ -58,7 +58,7 @@ impl Line {
     }
 
     /// Shows a message. Leaves out its middle if the terminal is too narrow.
-    pub(super) fn say(&self, what: &str) {
+    pub(crate) fn say(&self, what: &str) {
         self.0.set_message(abridged(what, columns().into()));
     }
 }

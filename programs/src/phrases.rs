@@ -7,7 +7,7 @@ use crate::escape::escaped;
 use lockservice::inspect::QueueEntryInfo;
 
 /// Formats a span in the largest unit that fits into it twice.
-pub(super) fn roughly(span: Duration) -> String {
+pub(crate) fn roughly(span: Duration) -> String {
     let seconds = span.as_secs();
     let (count, unit) = match seconds {
         0..=119 => (seconds, "second"),
@@ -19,14 +19,14 @@ pub(super) fn roughly(span: Duration) -> String {
     format!("{count} {unit}{plural}")
 }
 
-pub(super) fn stamp(time: SystemTime) -> String {
+pub(crate) fn stamp(time: SystemTime) -> String {
     let stamp = humantime::format_rfc3339_seconds(time).to_string();
     stamp.replace('T', " ").replace('Z', " UTC")
 }
 
 /// Shows whose entry it is: by the name of its session; without one, by the beginning of the
 /// client's id and the number of the session.
-pub(super) struct HolderName<'a>(pub(super) &'a QueueEntryInfo);
+pub(crate) struct HolderName<'a>(pub(super) &'a QueueEntryInfo);
 
 impl fmt::Display for HolderName<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

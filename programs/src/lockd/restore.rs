@@ -1,0 +1,189 @@
+//! `lockd restore`: fills the data directory of a new cluster with a saved state.
+//!
+//! The old holders' leases run from their last renewal, so the wait begins once no old server
+//! answers. The state is written during the wait, and a server can start only after it.
+
+mod old_servers;
+mod source;
+
+use std::fmt::Write as _;
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+
+use clap::Args;
+use humantime::format_duration;
+use tokio::time::{Instant, sleep};
+
+use self::old_servers::{OldServerError, check_gone};
+use self::source::{ReadError, Source};
+use super::args::{Cli, MemberArgs, ServerOptions};
+use super::{hint, prepare};
+use crate::cluster::network;
+use crate::escape::{escaped, quoted};
+use crate::exit::{Exit, block_on, complain};
+use crate::options;
+use crate::output::answer;
+use crate::progress::Progress;
+use crate::units;
+use lockservice::server::{BindError, MemberOptions, PendingRestore, RestorePlan, TargetError};
+use lockservice::transport::Addr;
+use lockservice::types::ClusterId;
+
+/// How often the progress of the wait is drawn.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
+
+const EXAMPLES: &str = "\
+Examples:
+  lockd restore --config lockd.toml locks.json --dry-run    what the file has
+  lockd restore --config lockd.toml locks.json --wait 10s   from a backup
+  lockd restore --config lockd.toml old/a old/b --wait 10s  from members' data
+
+First stop all servers of the old cluster, and keep the lost ones from
+returning. The clients may keep running. Run it as the server's user.
+
+Exit codes:
+  0    the server can start
+  2    invalid command line, configuration or source; nothing was changed
+  69   an old server still answers, or the data directory cannot be filled";
+
+const NO_WAIT: &str = "--wait is required: give the longest lease that a client uses, which is \
+                       10s by default. It must cover tickets and --at-least too, unless the source \
+                       is a data directory that is up to date";
+
+/// The options of `lockd restore`.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(super) struct RestoreArgs {
+    /// A file of `lockc backup` or `lockc jobs export`, or data directories of stopped members
+    ///
+    /// `-` is stdin. Of several directories, the most up-to-date one counts, so those of a majority
+    /// lose nothing. No source is changed.
+    #[arg(value_name = "SOURCE", required = true)]
+    sources: Vec<PathBuf>,
+    /// How long the old holders get to end: the longest lease in use, by default 10s; required
+    ///
+    /// A lock that a data directory shows with a longer lease stays retained for that lease. A file
+    /// shows no lease, and a member that lagged may not know the newest holders.
+    #[arg(long, value_name = "DURATION", value_parser = options::duration, allow_hyphen_values = true)]
+    wait: Option<Duration>,
+    /// Only print the source's date, and what it has
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    pub(super) member: MemberArgs,
+}
+
+/// Why a restore has not finished.
+#[derive(Debug, thiserror::Error)]
+enum RestoreError {
+    #[error("{NO_WAIT}")]
+    NoWait,
+    #[error(transparent)]
+    Source(#[from] ReadError),
+    #[error("{0}{hint}", hint = hint(.0))]
+    Address(#[from] BindError),
+    #[error(transparent)]
+    OldServer(#[from] OldServerError),
+    #[error(transparent)]
+    Target(#[from] TargetError),
+}
+
+pub(super) fn run(cli: &Cli, args: &RestoreArgs) -> Exit {
+    for warning in units::warnings(&cli.settings) {
+        complain("lockd", &format_args!("warning: {warning}"));
+    }
+    block_on("lockd", async {
+        execute(cli, args).await.unwrap_or_else(|error| {
+            complain("lockd", &error);
+            match error {
+                RestoreError::OldServer(_) | RestoreError::Target(_) => Exit::Unavailable,
+                _ => Exit::Usage,
+            }
+        })
+    })
+}
+
+async fn execute(cli: &Cli, args: &RestoreArgs) -> Result<Exit, RestoreError> {
+    if args.wait.is_none() && !args.dry_run {
+        return Err(RestoreError::NoWait);
+    }
+    let source = Source::read(&args.sources)?;
+    let described = answer::write(source.describe(args.wait, SystemTime::now())).await;
+    if let Err(unwritten) = described {
+        return Ok(unwritten.end_after("lockd", "nothing was changed"));
+    }
+    let Some(wait) = args.wait.filter(|_| !args.dry_run) else {
+        return Ok(Exit::Yes);
+    };
+    let (servers, trust) = match prepare(cli, None) {
+        Ok(prepared) => prepared,
+        Err(exit) => return Ok(exit),
+    };
+    let [ServerOptions::Member(options)] = &servers[..] else {
+        unreachable!("a restore has the options of one member");
+    };
+    let network = network(trust.tls.as_ref());
+    let address = options.address()?;
+    let listed = [std::slice::from_ref(address), &others(options, address)].concat();
+
+    check_gone(&network, &listed).await?;
+    let begun = Instant::now();
+    let plan = RestorePlan {
+        address: address.clone(),
+        start: (SystemTime::now() + wait).into(),
+        wait,
+    };
+    let pending = PendingRestore::write(&options.data_dir, source.state, plan)?;
+    wait_for_holders(begun, wait).await;
+    // A server that has returned meanwhile may have renewed the leases.
+    check_gone(&network, &listed).await?;
+    let cluster = pending.finish()?;
+
+    Ok(
+        match answer::write(next_steps(options, address, cluster)).await {
+            Ok(()) => Exit::Yes,
+            Err(unwritten) => unwritten.end_after("lockd", "the restore has finished"),
+        },
+    )
+}
+
+/// The listed servers, without the one at `address`.
+fn others(options: &MemberOptions, address: &Addr) -> Vec<Addr> {
+    let others = options.servers.iter().filter(|it| *it != address);
+    others.cloned().collect()
+}
+
+async fn wait_for_holders(begun: Instant, wait: Duration) {
+    let line = format!(
+        "Waiting {} for the old holders to end.\n",
+        format_duration(wait)
+    );
+    // The restore goes on without a reader, and reports that when it has finished.
+    let _ = answer::write(line).await;
+    let progress = Progress::new("waiting", wait);
+    while let Some(left) = wait.checked_sub(begun.elapsed()) {
+        progress.show(begun.elapsed(), format!("{} s left", left.as_secs()));
+        sleep(left.min(PROGRESS_INTERVAL)).await;
+    }
+}
+
+fn next_steps(options: &MemberOptions, address: &Addr, cluster: ClusterId) -> String {
+    let data_dir = options.data_dir.display().to_string();
+    let mut text = format!(
+        "Restored into {}, as the new cluster {cluster}. Next:\n\
+         1. Start this server with its usual options. It serves at once, as a cluster of one:\n   \
+         systemctl enable --now lockd\n\
+         2. Start each other server with an empty data directory.\n\
+         3. Add each of them:\n",
+        escaped(&data_dir)
+    );
+    let others = others(options, address);
+    let mut others: Vec<_> = others.iter().map(quoted).collect();
+    if others.is_empty() {
+        others.push("ADDRESS".to_owned());
+    }
+    for other in others {
+        writeln!(text, "   lockc members add {other}").expect("a string takes it");
+    }
+    text
+}
