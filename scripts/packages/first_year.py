@@ -17,6 +17,7 @@ DENIED, UNAVAILABLE = 77, 69  # exit codes of `lockc`
 LOAD_VARIABLES = "set -a; . /etc/lockc/env; set +a"
 # The package that the page has installed, and one of a later version with other conffiles.
 PACKAGE, NEXT_PACKAGE = "lockservice_checked.deb", "lockservice_next.deb"
+SURVIVOR = "/var/lib/lockd.old"  # where the page moves a data directory
 
 
 def as_app(client: Machine, command: str) -> str:
@@ -62,6 +63,8 @@ class FirstYear:
             self.site.leader()
             self.site.expect_to_hold(self.worker)
         self.site.expect_survival(self.worker)
+        for source in [SURVIVOR, "/var/lib/backup.json"]:
+            self.restore(source)
 
     def operate(self, script: str) -> str:
         return type_in(self.site.workstation, READER, script)
@@ -122,7 +125,7 @@ class FirstYear:
             assert exit_code(client, "lockc run hello -- true") == 0
             self.expect_http(client)
         self.operate("lockc run --once v1 --remember 1d db/migrate -- true")
-        self.operate("lockc jobs export >records.json; lockc jobs import records.json")
+        self.operate("lockc backup backup.json; lockc jobs import backup.json")
         self.expect_scrapes()
 
     def mistype_policy(self) -> None:
@@ -248,3 +251,28 @@ class FirstYear:
         self.operate("lockc unlock flag")  # fails if it is free
         self.operate("lockc run --once v1 --remember 1d db/migrate -- false")  # must not run
         assert "reports/demo" in self.operate("lockc jobs")
+
+    def restore(self, source: str) -> None:
+        """Restores the cluster beside its clients. That ends the worker, so it comes last."""
+        print(f"cluster: restore from {source}", flush=True)
+        chosen, *others = self.site.servers
+        self.site.places |= {"the chosen server": [chosen], "each other server": others}
+        old = self.site.worker()
+        self.operate("lockc lock jobs/paused; lockc backup backup.json")
+        self.operate(f"scp backup.json root@{chosen.name}.example:/var/lib")
+        chosen.run("chown lockd /var/lib/backup.json")
+        self.holder.run(
+            f"{LOAD_VARIABLES}; lockc run jobs/paused -- touch resumed &>/dev/null &", "app"
+        )
+        for block in sections("backups.md")["Restore a cluster"]:
+            if "lockd restore" in block.text:
+                block.text = block.text.replace(SURVIVOR, source)
+            self.site.follow([Block(block.text.replace("lock-c", self.spare.name))])
+        self.site.leader()
+        assert self.site.worker().token > old.token, "the worker has kept its old token"
+        self.operate("lockc run --once v1 --remember 1d db/migrate -- false")  # must not run
+        assert self.holder.run("[ ! -e resumed ] || echo ran", "app") == "", "a paused job has run"
+        self.operate("lockc unlock jobs/paused")  # fails if it is free
+        wait_until("the waiter runs", lambda: self.holder.run("rm --verbose resumed", "app"))
+        for server in self.site.servers:
+            server.run(f"rm -r {SURVIVOR}")

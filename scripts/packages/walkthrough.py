@@ -49,7 +49,7 @@ def type_in(machine: Machine, user: str, script: str) -> str:
     """Runs a script as if in the user's open shell, which keeps what earlier blocks exported."""
     restore = "if [ -e ~/.exported ]; then . ~/.exported; fi"
     # `set -e` ignores a failure on the left of `&&`.
-    script = script.replace(" && ", "; ")
+    script = re.sub(r" &&\s", "; ", script)
     return machine.run(f"{restore}\n{script}\nexport -p >~/.exported", user)
 
 
