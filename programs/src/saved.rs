@@ -1,7 +1,7 @@
 //! The files of saved state: those of `lockc jobs export`, `lockc backup` and `lockc ls --json`.
 //!
-//! Each is one JSON object, so a file that is cut off anywhere is invalid. A backup is an export with
-//! more fields, which include its version and a checksum.
+//! Each is one JSON object, so a file that is cut off anywhere is invalid. A backup is an export
+//! with more fields, which include its version and a checksum.
 
 mod backup;
 #[cfg(test)]

@@ -20,8 +20,8 @@ use lockservice::user_file::FileKind;
 
 const EXAMPLES: &str = "\
 Examples:
-  lockc backup \"locks-$(date +%s).json\"
-  lockc backup - | gzip > locks.json.gz
+  lockc backup \"backup-$(date +%s).json\"
+  lockc backup - | gzip > backup.json.gz
 
 Keep the earlier backups: after the servers have lost their state, a backup
 succeeds too, and has nothing. `lockd restore` brings a cluster back from one.";
@@ -114,8 +114,8 @@ async fn check_sees_all(clerk: &Clerk, prefix: &str) -> Result<(), Failure> {
     })
 }
 
-/// Replaces a file durably, so that a failure or a crash leaves the old one. Only the owner may read
-/// the new one.
+/// Replaces a file durably, so that a failure or a crash leaves the old one. Only the owner may
+/// read the new one.
 fn replace(path: &Path, text: &str) -> io::Result<()> {
     // A rename would replace a link or a device, and not write to it.
     let path = match path.canonicalize() {

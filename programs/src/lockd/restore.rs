@@ -7,21 +7,18 @@ mod old_servers;
 mod source;
 
 use std::fmt::Write as _;
-use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
-use clap::Args;
 use humantime::format_duration;
 use tokio::time::{Instant, sleep};
 
 use self::old_servers::{OldServerError, check_gone};
 use self::source::{ReadError, Source};
-use super::args::{Cli, MemberArgs, ServerOptions};
+use super::args::{Cli, RestoreArgs, ServerOptions};
 use super::{hint, prepare};
 use crate::cluster::network;
 use crate::escape::{escaped, quoted};
 use crate::exit::{Exit, block_on, complain};
-use crate::options;
 use crate::output::answer;
 use crate::progress::Progress;
 use crate::units;
@@ -32,46 +29,9 @@ use lockservice::types::ClusterId;
 /// How often the progress of the wait is drawn.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
-const EXAMPLES: &str = "\
-Examples:
-  lockd restore --config lockd.toml locks.json --dry-run    what the file has
-  lockd restore --config lockd.toml locks.json --wait 10s   from a backup
-  lockd restore --config lockd.toml old/a old/b --wait 10s  from members' data
-
-First stop all servers of the old cluster, and keep the lost ones from
-returning. The clients may keep running. Run it as the server's user.
-
-Exit codes:
-  0    the server can start
-  2    invalid command line, configuration or source; nothing was changed
-  69   an old server still answers, or the data directory cannot be filled";
-
 const NO_WAIT: &str = "--wait is required: give the longest lease that a client uses, which is \
                        10s by default. It must cover tickets and --at-least too, unless the source \
                        is a data directory that is up to date";
-
-/// The options of `lockd restore`.
-#[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
-pub(super) struct RestoreArgs {
-    /// A file of `lockc backup` or `lockc jobs export`, or data directories of stopped members
-    ///
-    /// `-` is stdin. Of several directories, the most up-to-date one counts, so those of a majority
-    /// lose nothing. No source is changed.
-    #[arg(value_name = "SOURCE", required = true)]
-    sources: Vec<PathBuf>,
-    /// How long the old holders get to end: the longest lease in use, by default 10s; required
-    ///
-    /// A lock that a data directory shows with a longer lease stays retained for that lease. A file
-    /// shows no lease, and a member that lagged may not know the newest holders.
-    #[arg(long, value_name = "DURATION", value_parser = options::duration, allow_hyphen_values = true)]
-    wait: Option<Duration>,
-    /// Only print the source's date, and what it has
-    #[arg(long)]
-    dry_run: bool,
-    #[command(flatten)]
-    pub(super) member: MemberArgs,
-}
 
 /// Why a restore has not finished.
 #[derive(Debug, thiserror::Error)]
@@ -126,6 +86,8 @@ async fn execute(cli: &Cli, args: &RestoreArgs) -> Result<Exit, RestoreError> {
     let address = options.address()?;
     let listed = [std::slice::from_ref(address), &others(options, address)].concat();
 
+    // The target comes first, because the server that answers may be that of a finished restore.
+    PendingRestore::check(&options.data_dir)?;
     check_gone(&network, &listed).await?;
     let begun = Instant::now();
     let plan = RestorePlan {
@@ -171,8 +133,8 @@ fn next_steps(options: &MemberOptions, address: &Addr, cluster: ClusterId) -> St
     let data_dir = options.data_dir.display().to_string();
     let mut text = format!(
         "Restored into {}, as the new cluster {cluster}. Next:\n\
-         1. Start this server with its usual options. It serves at once, as a cluster of one:\n   \
-         systemctl enable --now lockd\n\
+         1. Start this server with its usual options. It serves at once, as a cluster of one.\n   \
+         With systemd: systemctl enable --now lockd\n\
          2. Start each other server with an empty data directory.\n\
          3. Add each of them:\n",
         escaped(&data_dir)

@@ -166,6 +166,15 @@ pub struct RestorePlan {
 }
 
 impl PendingRestore {
+    /// Checks that a restore may fill the data directory `path`, and changes nothing.
+    ///
+    /// # Errors
+    ///
+    /// [`TargetError`] if the directory has data.
+    pub fn check(path: &Path) -> Result<(), TargetError> {
+        RestoreDir::check(path).map_err(TargetError)
+    }
+
     /// Writes `state` to the data directory `path`, which is created if it is missing. Blocks the
     /// thread.
     ///

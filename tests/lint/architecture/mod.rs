@@ -568,11 +568,11 @@ fn nothing_is_written_to_stderr_in_place() {
     assert_eq!(
         writers,
         [
-            // The first three files only ask whether stderr is a terminal, and about that terminal.
-            "programs/src/lockc/progress.rs",
+            // All but the third only ask whether stderr is a terminal, and about that terminal.
             "programs/src/lockc/waiting.rs",
             "programs/src/lockd/logs.rs",
             "programs/src/output/stderr.rs",
+            "programs/src/progress.rs",
         ],
         "stderr may be full, blocked or closed; a thread that nobody waits for writes there"
     );
@@ -597,6 +597,8 @@ fn a_server_reads_the_wall_clock_when_it_starts_and_to_say_what_time_it_is() {
     assert_eq!(
         readers,
         [
+            // A restore ages its source, before any server runs on it.
+            "programs/src/lockd/restore.rs",
             // The caller's wall clock determines a job's period.
             "src/clerk/hold/once.rs",
             "src/engine/wall_clock.rs",

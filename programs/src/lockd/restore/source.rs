@@ -27,7 +27,8 @@ pub(super) struct Source {
 enum Kind {
     Backup,
     Export,
-    DataDir,
+    /// The most up-to-date of so many directories.
+    DataDir(usize),
 }
 
 /// Why the sources cannot be read.
@@ -40,8 +41,8 @@ pub(super) enum ReadError {
     #[error("cannot restore from {}: {source}; use another source", .path.display())]
     Format { path: PathBuf, source: FormatError },
     #[error(
-        "{} is not a directory: name either one file, or data directories. --dry-run shows the date \
-         of each",
+        "{} is not a directory: name either one file, or data directories. --dry-run shows the \
+         date of each",
         .0.display()
     )]
     Several(PathBuf),
@@ -57,7 +58,7 @@ impl Source {
                 let (path, state) = read_data_dirs(first, others)?;
                 Ok(Self {
                     path: path.to_owned(),
-                    kind: Kind::DataDir,
+                    kind: Kind::DataDir(paths.len()),
                     state,
                 })
             }
@@ -91,7 +92,10 @@ impl Source {
         let kind = match self.kind {
             Kind::Backup => "a backup of",
             Kind::Export => "an export of",
-            Kind::DataDir => "a data directory that last changed on",
+            Kind::DataDir(1) => "a data directory that last changed on",
+            Kind::DataDir(all) => {
+                &format!("the most up to date of {all} data directories, and last changed on")
+            }
         };
         let contents = self.state.contents();
         let records = counted(contents.records, "record");

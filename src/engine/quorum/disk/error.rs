@@ -100,8 +100,8 @@ impl DiskError {
             Self::Unfinished { .. } => "wait for `lockd restore`, or repeat it if it has stopped",
             Self::HasData { .. } => {
                 "a restore needs an empty data directory. If an earlier restore has filled it, \
-                 start the server. Otherwise move its files to another directory, which can then \
-                 be a source"
+                 start the server. Otherwise stop the server, and move its files to another \
+                 directory, which can then be a source"
             }
         };
         format!("; {advice}")

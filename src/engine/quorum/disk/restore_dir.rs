@@ -1,7 +1,8 @@
 //! A data directory that a restore fills.
 //!
-//! A restore first makes a marker file, with which no server starts, and removes it last. So a crash
-//! at any point leaves either the whole state, or a directory that only another restore accepts.
+//! A restore first makes a marker file, with which no server starts, and removes it last. So a
+//! crash at any point leaves either the whole state, or a directory that only another restore
+//! accepts.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,11 +22,19 @@ pub(crate) struct RestoreDir {
 }
 
 impl RestoreDir {
+    /// Checks that a restore may fill the directory, and changes nothing.
+    pub(crate) fn check(path: &Path) -> Result<(), DiskError> {
+        if !path.is_dir() {
+            return Ok(());
+        }
+        check_unused(&SystemDisk::read_only(path, None))
+    }
+
     /// Opens and locks the directory, and creates it if there is none.
     pub(crate) fn open(path: &Path) -> Result<Self, DiskError> {
-        make(path)?;
         // As at a start, the permissions of another program's directory are never changed.
-        check_unused(&SystemDisk::read_only(path, None))?;
+        Self::check(path)?;
+        make(path)?;
         Self::on(claim(path, true)?)
     }
 
