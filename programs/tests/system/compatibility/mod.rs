@@ -8,4 +8,5 @@ mod files;
 mod interface;
 mod leader;
 mod release;
+mod restore;
 mod site;

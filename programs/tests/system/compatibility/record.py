@@ -8,6 +8,7 @@ FIXTURES has pair.toml, member.toml and access.toml, which the release must acce
     locks.jsonl    what the release shows of each lock in it
     sessions.txt   the secrets of its HTTP sessions and of its tickets
     jobs.json      the export of its records of jobs, of which some were imported
+    backup.json    its backup of the same state
     commands.txt   each command, with its options and their variables
     metrics.txt    each metric, with its type and labels
     routes.txt     each route of the HTTP API, with its parameters
@@ -189,11 +190,13 @@ def save_data(member: subprocess.Popen[bytes], sessions: list[str]) -> None:
     names = [lock["name"] for lock in json.loads(run("lockc ls --json"))["locks"]]
     locks = [json.loads(run(f"lockc show --json '{name}'")) for name in names]
     export = run("lockc jobs export")
+    backup = run("lockc backup -")
     member.kill()
     member.wait()
     run(f"tar --numeric-owner -czf '{FIXTURES}/data.tar.gz' data")
     write("locks.jsonl", [json.dumps(lock) for lock in locks])
     write("jobs.json", export.splitlines())
+    write("backup.json", backup.splitlines())
     write("sessions.txt", sessions)
 
 

@@ -4,12 +4,15 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// A release, by its version in `CHANGELOG.md`.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Release(&'static str);
 
 impl Release {
     /// The release whose clients, options, metrics and routes keep working.
     pub(super) const PROMISED: Self = Self("0.15.0");
+
+    /// The last release that has no `lockc backup`.
+    pub(super) const BEFORE_BACKUPS: Self = Self("0.15.0");
 
     /// Its data has format 2, and its tokens do not follow the clock.
     pub(super) const FIRST: Self = Self("0.1.0");

@@ -43,11 +43,32 @@ impl Site {
 
     pub(super) async fn member(release: Release) -> Self {
         let mut site = Self::new(release);
-        let mut tar = assert_cmd::Command::new("tar");
-        tar.arg("-xzf").arg(release.path("data.tar.gz"));
-        tar.current_dir(site.testbed.path()).assert().success();
+        site.unpack(release);
         site.restart(&["--config member.toml"]).await;
         site
+    }
+
+    /// Starts a member that was restored from this file, or else from the release's data directory.
+    pub(super) async fn restored(release: Release, file: Option<&str>) -> Self {
+        let mut site = Self::new(release);
+        let source = site.testbed.path().join("source");
+        if let Some(text) = file {
+            fs::write(source, text).expect("a file");
+        } else {
+            site.unpack(release);
+            fs::rename(site.testbed.path().join("data"), source).expect("it is moved");
+        }
+        let restore = Launch::lockd("restore source --wait 100ms --config member.toml".split(' '));
+        let (code, log) = restore.run(site.testbed.path()).await;
+        assert_eq!(code, Some(0), "{log}");
+        site.restart(&["--config member.toml"]).await;
+        site
+    }
+
+    fn unpack(&self, release: Release) {
+        let mut tar = assert_cmd::Command::new("tar");
+        tar.arg("-xzf").arg(release.path("data.tar.gz"));
+        tar.current_dir(self.testbed.path()).assert().success();
     }
 
     /// Kills the servers, starts one for each command line, and waits until they serve.

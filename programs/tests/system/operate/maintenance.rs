@@ -13,8 +13,7 @@ async fn replace(site: &mut Site, server: usize, listed_at: &str) {
     site.sh(&format!(
         "lockc members remove {listed_at}; rm -r data{server}"
     ));
-    site.start_one(server).await;
-    site.sh(&format!("lockc members add {}", site.addresses[server]));
+    site.join(server).await;
     site.until_whole().await;
 }
 
@@ -41,13 +40,9 @@ async fn growing_a_cluster_of_one_and_replacing_and_moving_a_member() {
     let mut site = Site::start(&CLUSTER[..1]).await;
     let mut application = Application::start(&site).await;
     let first = site.addresses[0].clone();
+    site.list_three();
     for server in [1, 2] {
-        site.addresses
-            .push(first.replace(CLUSTER[0], CLUSTER[server]));
-    }
-    for server in [1, 2] {
-        site.start_one(server).await;
-        site.sh(&format!("lockc members add {}", site.addresses[server]));
+        site.join(server).await;
     }
     application.check(&site);
 

@@ -2,7 +2,11 @@
 //! records of jobs.
 
 mod application;
+mod backup;
 mod certificates;
 mod maintenance;
 mod recovery;
+mod refusals;
+mod restore;
+mod scene;
 mod site;

@@ -1,4 +1,4 @@
-//! Procedures in which the servers forget their state, or a part of it.
+//! Procedures in which running servers get a part of their state back.
 
 use std::time::Duration;
 
@@ -7,12 +7,30 @@ use super::site::{CLUSTER, PAIR, Site};
 
 const PAGE: &str = include_str!("../../../../docs/backups.md");
 
+fn scripts() -> impl Iterator<Item = &'static str> {
+    PAGE.split("```").filter_map(|it| it.strip_prefix("sh\n"))
+}
+
 /// Returns the script of the manual that begins with `start`.
 fn script(start: &str) -> &'static str {
-    let mut scripts = PAGE.split("```").filter_map(|it| it.strip_prefix("sh\n"));
-    scripts
+    scripts()
         .find(|it| it.starts_with(start))
         .expect("the manual has it")
+}
+
+/// Returns the command of the manual's cron line. As under cron, only a file names the servers.
+fn regular_backup() -> String {
+    let mut lines = scripts().flat_map(str::lines);
+    let line = lines.find(|it| !it.starts_with('#') && it.contains("lockc backup"));
+    let line = line.expect("the manual has it");
+    let command = line.splitn(6, ' ').last().expect("five fields of time");
+    let has_bare_percent = command.replace(r"\%", "").contains('%');
+    assert!(!has_bare_percent, "cron would end the command there");
+    let command = command
+        .replace(r"\%", "%")
+        .replace("/etc/lockc/env", "./env");
+    assert!(!command.contains(" /"), "it leaves the test's directory");
+    format!("echo LOCK_SERVERS=$LOCK_SERVERS > env; unset LOCK_SERVERS; {command}")
 }
 
 /// Runs an application, stops it, and saves its records.
@@ -20,7 +38,7 @@ async fn run_and_save(site: &Site) -> Application {
     let mut application = Application::start(site).await;
     application.stop().await;
     site.sh("lockc lock flag; lockc run --at-least 1h no-record -- true");
-    site.sh(script("lockc jobs export"));
+    site.sh(&regular_backup());
     // Tokens are promised to exceed those that are more than a second old.
     tokio::time::sleep(Duration::from_secs(1)).await;
     application
@@ -32,9 +50,9 @@ fn put_back_and_check(site: &Site, mut application: Application) {
         it["tokens_follow_clock"] == true
     });
     // A regular save may come between the loss and the repair.
-    site.sh(script("lockc jobs export"));
-    let import = script("lockc jobs import").replace("records-1798761600.json", "$1");
-    let import_the_first = format!("set -- records-*.json; {import}");
+    site.sh(&regular_backup());
+    let import = script("lockc jobs import").replace("backup-1798761600.json", "$1");
+    let import_the_first = format!("set -- backup-*.json; {import}");
     site.sh(&import_the_first);
     site.sh(&import_the_first);
     application.check(site);
@@ -43,14 +61,13 @@ fn put_back_and_check(site: &Site, mut application: Application) {
 }
 
 #[tokio::test]
-async fn a_restore_from_a_cold_backup() {
-    let mut site = Site::start(CLUSTER).await;
-    site.stop_all().await;
-    site.sh("mkdir backup; cp -a data? backup");
-    site.start_all().await;
+async fn a_pair_that_lost_both_servers_imports_the_backup_of_the_crontab() {
+    let mut site = Site::start(PAIR).await;
     let application = run_and_save(&site).await;
-    site.stop_all().await;
-    site.sh("rm -r data?; cp -a backup/* .");
+    site.kill_all();
+    // A save that fails must leave the last one as it was.
+    let save = format!("export LOCK_TIMEOUT=100ms; {}", regular_backup());
+    site.exits(&save, 69, &[]).await;
     site.start_all().await;
     put_back_and_check(&site, application);
 }
@@ -76,27 +93,9 @@ async fn a_move_to_servers_that_were_started_before_the_old_ones() {
         let mut old = Site::start(from).await;
         let application = run_and_save(&old).await;
         old.stop_all().await;
-        new.sh(&format!("cp '{}'/records-*.json .", old.path().display()));
+        new.sh(&format!("cp '{}'/backup-*.json .", old.path().display()));
         put_back_and_check(&new, application);
     }
-}
-
-#[tokio::test]
-#[ignore = "takes long: `.ci/run exhaustive` runs it"]
-async fn a_new_cluster_after_the_loss_of_a_majority() {
-    let mut site = Site::start(CLUSTER).await;
-    let application = run_and_save(&site).await;
-    site.kill_all();
-    // A save that fails must leave the last one as it was.
-    let save = format!("export LOCK_TIMEOUT=100ms; {}", script("lockc jobs export"));
-    assert_eq!(
-        site.shell(&save).output().expect("a shell").status.code(),
-        Some(69)
-    );
-    site.sh("rm -r data0 data1; mv data2 old");
-    site.start_all().await;
-    site.initialize().await;
-    put_back_and_check(&site, application);
 }
 
 #[tokio::test]

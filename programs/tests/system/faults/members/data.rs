@@ -234,7 +234,7 @@ async fn a_member_of_another_cluster_is_named_and_neither_cluster_loses_a_lock()
     fs::rename(&home, &away).expect("it is moved");
     let address = other.address(place);
     other.start_at(3, &address).await;
-    let told = async || other.log(3).contains("another member has this address now");
+    let told = async || other.log(3).contains("not a member of the same cluster");
     wait_until("it says so", TIMEOUT, told).await;
     // Clients get an error too, which names the server.
     other.refused(&["lock", "a"], 2, &format!("{address} "));
