@@ -151,7 +151,7 @@ impl Deployment {
                 .arg(format!("--servers={advertised}")),
             Engine::Cluster => lockd
                 .arg("member")
-                .arg(format!("--data-dir={}/{server}", directory.display()))
+                .arg(format!("--data-dir={}", self.data_dir(server).display()))
                 .arg(format!("--advertise={}", advertised.addresses()[server])),
         };
         lockd.arg(format!("--listen={}", self.servers.addresses()[server]));
@@ -169,6 +169,19 @@ impl Deployment {
         lockd.args((!self.plan.has_tls).then_some("--tls=off"));
         self.add_tls(&mut lockd, &self.plan.host.to_string());
         process::start(&format!("lockd-{server}"), &lockd, directory)
+    }
+
+    pub(crate) fn data_dir(&self, server: usize) -> PathBuf {
+        self.directory.path().join(server.to_string())
+    }
+
+    /// `lockd restore`, for the first server's address.
+    pub(crate) fn restore(&self) -> Command {
+        let mut lockd = process::command(self.plan.programs.join("lockd"));
+        lockd.args(["restore", &format!("--servers={}", self.servers)]);
+        lockd.arg(format!("--listen={}", self.servers.addresses()[0]));
+        self.add_tls(&mut lockd, &self.plan.host.to_string());
+        lockd
     }
 
     fn advertised(&self) -> Servers {

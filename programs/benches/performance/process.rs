@@ -165,6 +165,13 @@ pub(crate) fn resident_bytes(pid: u32) -> f64 {
     field(&read(pid, "status"), "VmRSS:", 0) * 1024.0
 }
 
+/// The most that the process has had resident so far. `None` once it has exited.
+pub(crate) fn peak_bytes(pid: u32) -> Option<f64> {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    let has_memory = status.contains("VmHWM:");
+    has_memory.then(|| field(&status, "VmHWM:", 0) * 1024.0)
+}
+
 /// How much the process has sent to the disk.
 pub(crate) fn written_bytes(pid: u32) -> f64 {
     field(&read(pid, "io"), "write_bytes:", 0)

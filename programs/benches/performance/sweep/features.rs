@@ -62,6 +62,10 @@ pub(super) enum Feature {
     Export,
     /// Get the jobs of the status page
     JobsPage,
+    /// Back up those records with `lockc backup`
+    Backup,
+    /// Restore them with `lockd restore`, from a file and from a member's data directory
+    Restore,
 }
 
 /// What the servers have before a feature is timed.
@@ -87,8 +91,8 @@ pub(super) enum State {
 /// at half of `--max-locks`, at `--max-clients`, or at the size of the history.
 pub(super) const TABLE: &[(State, [usize; 3], &[Feature])] = {
     use Feature::{
-        All, AllAtMost, Any, DeadlocksPage, Export, History, Hold, Jobs, JobsPage, List, LocksPage,
-        Observe, Queue, Share, Show, Unowned, Watch, Why,
+        All, AllAtMost, Any, Backup, DeadlocksPage, Export, History, Hold, Jobs, JobsPage, List,
+        LocksPage, Observe, Queue, Restore, Share, Show, Unowned, Watch, Why,
     };
     const OF_A_CLIENT: [usize; 3] = [100, 1_000, 10_000];
     const OF_A_SERVER: [usize; 3] = [10_000, 100_000, 1_000_000];
@@ -108,7 +112,11 @@ pub(super) const TABLE: &[(State, [usize; 3], &[Feature])] = {
             &[Why, DeadlocksPage],
         ),
         (State::Ended, [300, 3_000, 30_000], &[History]),
-        (State::Records, OF_A_SERVER, &[Jobs, Export, JobsPage]),
+        (
+            State::Records,
+            OF_A_SERVER,
+            &[Jobs, Export, JobsPage, Backup, Restore],
+        ),
     ]
 };
 

@@ -3,6 +3,7 @@
 //! The other parts time the sizes that were tuned. This one looks for a cost that grows faster than
 //! the job, so it compares each figure only with its neighbours in the same run.
 
+mod backups;
 mod client;
 mod contention;
 mod events;
@@ -35,6 +36,9 @@ pub(crate) struct Options {
     /// The features of `sizes` [default: all]
     #[arg(long, value_delimiter = ',')]
     feature: Vec<Feature>,
+    /// The numbers of items in `sizes` [default: three for each feature]
+    #[arg(long, value_delimiter = ',')]
+    items: Vec<usize>,
     /// An interpreter that has the Python package
     #[arg(long, value_name = "FILE", default_value = "python3")]
     python: PathBuf,

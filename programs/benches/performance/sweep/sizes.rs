@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use tokio::time::timeout;
 
-use super::Run;
 use super::client::{Client, Interface};
 use super::features::{Feature, TABLE};
 use super::stalls::{self, StallMeter};
+use super::{Run, backups};
 use crate::name;
 
 /// The factor by which the cost of an item must not exceed that at a smaller size.
@@ -20,17 +20,42 @@ const MAX_NODE_HOLDERS: usize = 1_000;
 /// A feature that takes longer is given up, so that the sweep ends.
 const PATIENCE: Duration = Duration::from_mins(2);
 
+/// The lowest cost of an item so far, in microseconds, by subject.
+#[derive(Default)]
+pub(super) struct Costs(BTreeMap<String, f64>);
+
+impl Costs {
+    /// Returns the figure for a time, and a flag if the cost of an item has grown.
+    pub(super) fn note(
+        &mut self,
+        subject: &str,
+        size: usize,
+        took: Duration,
+    ) -> (String, Option<String>) {
+        let each = took.as_secs_f64() * 1e6 / size as f64;
+        let least = self.0.entry(subject.to_owned()).or_insert(each);
+        *least = each.min(*least);
+        let growth = each / *least;
+        let grown =
+            (growth >= MAX_GROWTH).then(|| format!("each item costs {growth:.1} times as much"));
+        (format!("{took:.2?}, {each:.1} us each"), grown)
+    }
+}
+
 pub(super) async fn sweep(run: &mut Run<'_>) {
     let selected = &run.options.feature;
     for (state, sizes, features) in TABLE {
         let mut features = features.to_vec();
         features.retain(|it| selected.is_empty() || selected.contains(it));
-        let sizes = run.common.scale::<&[usize]>(sizes, &[6]);
-        let mut cheapest = BTreeMap::new();
+        let sizes = match &run.options.items[..] {
+            [] => run.common.scale::<&[usize]>(sizes, &[6]),
+            items => items,
+        };
+        let mut costs = Costs::default();
         for &size in sizes.iter().filter(|_| !features.is_empty()) {
-            let deployment = run.deploy().await;
+            let mut deployment = run.deploy().await;
             let prepared = state.prepare(&deployment, size).await;
-            for feature in &features {
+            for feature in features.iter().filter(|it| !backups::FEATURES.contains(it)) {
                 for interface in run.interfaces {
                     if (*feature, *interface) == (Feature::Share, Interface::Node)
                         && size > MAX_NODE_HOLDERS
@@ -47,21 +72,17 @@ pub(super) async fn sweep(run: &mut Run<'_>) {
                         continue;
                     }
                     let subject = format!("{} by {}", name(feature), name(interface));
-                    let each = took.as_secs_f64() * 1e6 / size as f64;
-                    let least = cheapest.entry(subject.clone()).or_insert(each);
-                    *least = each.min(*least);
-                    let growth = each / *least;
-                    let grown = (growth >= MAX_GROWTH)
-                        .then(|| format!("each item costs {growth:.1} times as much"));
+                    let (cost, grown) = costs.note(&subject, size, took);
                     let given_up = has_feature.is_err().then(|| "it does not end".to_owned());
                     run.report(
                         &format!("{subject}, {size} items"),
-                        &format!("{took:.2?}, {each:.1} us each; longest stall {stall:.0?}"),
+                        &format!("{cost}; longest stall {stall:.0?}"),
                         [given_up, grown, stalls::flag(stall)].into_iter().flatten(),
                     );
                 }
             }
             prepared.clerk.close().await;
+            backups::sweep(run, &mut deployment, &features, size, &mut costs).await;
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::deployment::Deployment;
 const INTERVAL: Duration = Duration::from_millis(10);
 
 /// A longer step is out of line.
-const LONGEST_STEP: Duration = Duration::from_millis(250);
+pub(super) const LONGEST_STEP: Duration = Duration::from_millis(250);
 
 /// Probes all servers from a thread of its own, so that the load in this process delays no probe.
 pub(super) struct StallMeter {
