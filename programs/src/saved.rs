@@ -8,6 +8,7 @@ mod backup;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::fmt::Write as _;
 use std::io::stdin;
 use std::path::Path;
 use std::time::Duration;
@@ -109,11 +110,13 @@ struct ListedHolder {
 pub(crate) fn format(records: &[Success], backup: Option<&Backup>, now: UnixTime) -> String {
     let mut text = format!("{{\"exported_at\":{}", now.0);
     if let Some(backup) = backup {
-        text += &format!(
+        write!(
+            text,
             ",\"version\":{VERSION},\"highest_token\":{},\"checksum\":\"{}\"",
             backup.highest_token,
             backup.checksum(now, records)
-        );
+        )
+        .expect("a string takes it");
         push_list(&mut text, "unowned", &backup.unowned);
         push_list(&mut text, "retained", &backup.retained);
     }

@@ -39,7 +39,8 @@ pub(crate) struct Retained {
     #[serde(skip_serializing_if = "Option::is_none")]
     address: Option<ClientAddress>,
     /// Rounded down.
-    retained_seconds: u64,
+    #[serde(rename = "retained_seconds")]
+    seconds_left: u64,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,7 +84,7 @@ impl Retained {
     fn holders_of(lock: &LockInfo) -> impl Iterator<Item = Self> {
         lock.holders().filter_map(|holder| {
             Some(Self {
-                retained_seconds: holder.retained_for?.as_secs(),
+                seconds_left: holder.retained_for?.as_secs(),
                 name: lock.name.clone(),
                 mode: match holder.mode {
                     LockMode::Exclusive => Mode::Exclusive,
@@ -117,7 +118,7 @@ impl From<Retained> for SavedHolder {
             session_name: saved.session_name,
             address: saved.address,
             // A retention must not end early.
-            left: Duration::from_secs(saved.retained_seconds.saturating_add(1)),
+            left: Duration::from_secs(saved.seconds_left.saturating_add(1)),
         }
     }
 }

@@ -118,6 +118,11 @@ impl Source {
     }
 
     fn describe_leases(&self, wait: Option<Duration>) -> String {
+        if matches!(self.kind, Kind::Backup | Kind::Export) {
+            let note =
+                "A file shows no holders, so --wait must also cover the lease of any ticket.";
+            return format!("{note}\n");
+        }
         let mut leases: Vec<_> = self.state.leases().collect();
         let Some(longest) = leases.iter().map(|(_, lease)| *lease).max() else {
             return String::new();

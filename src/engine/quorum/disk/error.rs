@@ -39,6 +39,8 @@ pub(crate) enum DiskError {
     Unfinished { path: PathBuf },
     /// The directory that a restore is to fill has the data of a member.
     HasData { path: PathBuf },
+    /// The directory that a restore is to fill is not its user's.
+    OtherOwner { path: PathBuf },
 }
 
 /// What to do with a server that lost durable data.
@@ -82,6 +84,7 @@ impl DiskError {
                 format!("a restore has not finished in {}", path.display())
             }
             Self::HasData { path } => format!("{} has the data of a member", path.display()),
+            Self::OtherOwner { path } => format!("another user owns {}", path.display()),
         }
     }
 
@@ -98,6 +101,9 @@ impl DiskError {
                  expected one, correct its path"
             }
             Self::Unfinished { .. } => "wait for `lockd restore`, or repeat it if it has stopped",
+            Self::OtherOwner { .. } => {
+                "run the restore as the server's user, who must own that directory and its files"
+            }
             Self::HasData { .. } => {
                 "a restore needs an empty data directory. If an earlier restore has filled it, \
                  start the server. Otherwise stop the server, and move its files to another \

@@ -4,10 +4,13 @@
 //! crash at any point leaves either the whole state, or a directory that only another restore
 //! accepts.
 
+use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use rustix::process::geteuid;
 
 use super::data_dir::{check_no_foreign, claim, make};
 use super::names::{LOCK, RESTORING, is_data, is_own};
@@ -24,8 +27,13 @@ pub(crate) struct RestoreDir {
 impl RestoreDir {
     /// Checks that a restore may fill the directory, and changes nothing.
     pub(crate) fn check(path: &Path) -> Result<(), DiskError> {
-        if !path.is_dir() {
+        let Some(metadata) = path.metadata().ok().filter(Metadata::is_dir) else {
             return Ok(());
+        };
+        // Root could fill it, but the server could not open the files.
+        if metadata.uid() != geteuid().as_raw() {
+            let path = path.to_owned();
+            return Err(DiskError::OtherOwner { path });
         }
         check_unused(&SystemDisk::read_only(path, None))
     }

@@ -1,3 +1,4 @@
+use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 
 use super::*;
@@ -183,4 +184,19 @@ fn each_retention_counts_down_from_when_its_time_was_last_replicated() {
     let left = |name| holder(&machine, name).retained_for.unwrap().as_secs();
     assert_eq!(left("a/.once/snapshot"), 86_400 - 3_900);
     assert_eq!(left("a/.once/log"), 2_000);
+}
+
+#[test]
+fn a_restore_refuses_the_directory_of_another_user() {
+    let dir = tempfile::tempdir().unwrap();
+    assert!(PendingRestore::check(dir.path()).is_ok());
+    // Only root can give a directory away. For others, that of root is another user's, unless a
+    // user namespace has made them its owner.
+    let other = match std::os::unix::fs::chown(&dir, Some(54_321), None) {
+        Ok(()) => dir.path(),
+        Err(_) => Path::new("/"),
+    };
+    let error = PendingRestore::check(other).unwrap_err().to_string();
+    let is_own = other.metadata().unwrap().uid() == rustix::process::geteuid().as_raw();
+    assert_eq!(error.contains("as the server's user"), !is_own, "{error}");
 }
