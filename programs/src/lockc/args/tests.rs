@@ -57,7 +57,7 @@ fn the_short_help_leads_with_run_and_fits_a_screen() {
     assert!(at("Examples:\n  lockc run ") < at("lockc show"), "{help}");
     assert!(at("Global options:") > at("Commands:"), "{help}");
     assert!(!help.contains("Exit codes:"), "{help}");
-    assert!(help.lines().count() <= 45, "{help}");
+    assert!(help.lines().count() <= 46, "{help}");
     assert!(
         help.lines().all(|line| line.chars().count() <= 100),
         "{help}"

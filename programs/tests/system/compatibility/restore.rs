@@ -39,13 +39,6 @@ async fn the_data_directory_export_and_backup_of_each_release_are_restored() {
     }
 }
 
-#[test]
-fn each_release_that_can_take_a_backup_has_recorded_one() {
-    for release in Release::all().take_while(|it| *it != Release::BEFORE_BACKUPS) {
-        assert!(release.path("backup.json").exists());
-    }
-}
-
 /// This source is new, so every retention in it comes back, however old the release is.
 #[tokio::test]
 async fn a_new_backup_of_the_last_releases_data_is_restored() {
@@ -64,7 +57,8 @@ async fn assert_all_is_restored(release: Release) {
     assert_no_session_is_back(&site, release).await;
     drop(site);
 
-    if release.path("backup.json").exists() {
+    let mut with_backups = Release::all().take_while(|it| *it != Release::BEFORE_BACKUPS);
+    if with_backups.any(|it| it == release) {
         assert_file_is_restored(release, &release.fixture("backup.json"), Source::Backup).await;
     }
     if release.path("jobs.json").exists() {
