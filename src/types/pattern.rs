@@ -100,6 +100,11 @@ impl LockPatterns {
         last.is_some_and(|pattern| pattern.matches(name))
     }
 
+    /// The patterns, in their order.
+    pub fn iter(&self) -> impl Iterator<Item = &LockPattern> {
+        self.0.iter()
+    }
+
     /// Whether they include every name.
     #[must_use]
     pub fn is_all(&self) -> bool {

@@ -73,6 +73,21 @@ fn a_file_says_who_may_do_what_and_by_which_line() {
     assert_eq!(known(Credential::name("spiffe://corp/Billing")), None);
 }
 
+/// Servers of different releases compare their digests. This is that of 0.15.0.
+#[test]
+fn the_digest_of_a_policy_with_shared_roles_stays_the_same() {
+    let digest = file(GOOD).expect("it is good").policy.digest();
+    assert_eq!(digest.to_string(), "cdd94525fa2fc92c");
+}
+
+#[test]
+fn a_policy_without_an_identity_is_refused() {
+    for text in ["", "# [[identity]]\n", "[role.a]\n'*' = ['lock']"] {
+        let error = PolicyFile::parse(Path::new("a.toml"), text).expect_err(text);
+        assert!(matches!(error, PolicyFileError::Empty(_)), "{error}");
+    }
+}
+
 #[test]
 fn a_mistake_is_named_with_its_line() {
     for (text, expected) in [

@@ -5,4 +5,5 @@ mod file;
 mod input;
 mod isolation;
 mod place;
+mod policy;
 mod reload;
