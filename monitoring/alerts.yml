@@ -151,6 +151,40 @@ groups:
           summary: "The disk of {{ $labels.instance }} has stalled"
           description: The member neither leads nor votes. It resumes when the write returns.
 
+      - alert: LockdDataAtRisk
+        expr: lockd_data_at_risk == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "The data of {{ $labels.instance }} would not survive a restart"
+          description: >-
+            Its files are lost or damaged, and its memory may be the last copy. Run `lockc backup`
+            now, and restart no server. `lockc status` names the file.
+
+      - alert: LockdSnapshotDamaged
+        expr: increase(lockd_snapshot_read_errors_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} could not read its snapshot"
+          description: It writes a new one from memory. Check its disk. Its log names the file.
+
+      # Each clock is compared with the median of its job, so the clock of Prometheus cancels out.
+      # The median of two is half-way between them, so their difference counts twice.
+      - alert: LockdClockSkew
+        expr: |
+          abs(
+            lockd_clock_timestamp_seconds - timestamp(lockd_clock_timestamp_seconds)
+            - on (job) group_left ()
+            quantile by (job) (0.5, lockd_clock_timestamp_seconds - timestamp(lockd_clock_timestamp_seconds))
+          )
+          * on (job) group_left () (1 + (count by (job) (lockd_clock_timestamp_seconds) == bool 2))
+          > 5
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The clock of {{ $labels.instance }} is {{ $value | humanizeDuration }} from the others"
+          description: >-
+            Synchronize the clocks. The leader's clock dates the successes of jobs, and raises tokens.
+
       - alert: LockdTimingTooTight
         expr: |
           max without (peer) (lockd_peer_round_trip_seconds) / lockd_election_timeout_seconds > 0.5

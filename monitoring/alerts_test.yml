@@ -49,6 +49,8 @@ tests:
       - { series: 'lockd_access_policy_info{job="lockd", instance="b", digest="2"}', values: "1x30" }
       - { series: 'lockd_certificate_not_after_timestamp_seconds{job="lockd", instance="a"}', values: "200000x30" }
       - { series: 'lockd_disk_stalled{job="lockd", instance="a"}', values: "1x30" }
+      - { series: 'lockd_data_at_risk{job="lockd", instance="a"}', values: "1x30" }
+      - { series: 'lockd_snapshot_read_errors_total{job="lockd", instance="a"}', values: "0 0 1x28" }
       - { series: 'lockd_election_timeout_seconds{job="lockd", instance="a"}', values: "1x30" }
       - { series: 'lockd_peer_round_trip_seconds{job="lockd", instance="a", peer="b"}', values: "0.6x30" }
       - { series: 'lockd_sessions_lost_total{job="lockd", instance="a"}', values: "0+5x30" }
@@ -86,6 +88,8 @@ tests:
           - { labels: '{alertname="LockdHistoryLinesLost"}', value: 1 }
           - { labels: '{alertname="LockdOverloaded"}', value: 1 }
           - { labels: '{alertname="LockdDiskStalled"}', value: 1 }
+          - { labels: '{alertname="LockdDataAtRisk"}', value: 1 }
+          - { labels: '{alertname="LockdSnapshotDamaged"}', value: 1 }
           - { labels: '{alertname="LockdTimingTooTight"}', value: 1 }
 
   - name: all pods are gone
@@ -192,3 +196,21 @@ tests:
         eval_time: 10m
         exp_samples:
           - { labels: '{instance="crashes"}', value: 1 }
+
+  - name: clocks are compared with each other, and not with that of Prometheus
+    interval: 1m
+    input_series:
+      - { series: 'lockd_clock_timestamp_seconds{job="cluster", instance="a"}', values: "900+60x10" }
+      - { series: 'lockd_clock_timestamp_seconds{job="cluster", instance="b"}', values: "904+60x10" }
+      - { series: 'lockd_clock_timestamp_seconds{job="cluster", instance="behind"}', values: "894+60x10" }
+      - { series: 'lockd_clock_timestamp_seconds{job="close", instance="c"}', values: "0+60x10" }
+      - { series: 'lockd_clock_timestamp_seconds{job="close", instance="d"}', values: "5+60x10" }
+      - { series: 'lockd_clock_timestamp_seconds{job="pair", instance="e"}', values: "0+60x10" }
+      - { series: 'lockd_clock_timestamp_seconds{job="pair", instance="f"}', values: "6+60x10" }
+    promql_expr_test:
+      - expr: 'count by (instance) (ALERTS{alertname="LockdClockSkew", alertstate="firing"})'
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{instance="behind"}', value: 1 }
+          - { labels: '{instance="e"}', value: 1 }
+          - { labels: '{instance="f"}', value: 1 }

@@ -74,6 +74,8 @@ pub struct Metrics {
     pub sessions_lost: Counter,
     /// Locks that were taken from their holders.
     pub locks_broken: Counter,
+    /// Snapshots that a member could not read when it had to send them.
+    pub snapshot_read_errors: Counter,
     /// How long clients waited for owned locks.
     pub waits: Histogram,
     /// How long clients held owned locks.
@@ -101,6 +103,7 @@ impl Default for Metrics {
             sessions_expired: Counter::default(),
             sessions_lost: Counter::default(),
             locks_broken: Counter::default(),
+            snapshot_read_errors: Counter::default(),
             waits: Histogram::of_locks(),
             holds: Histogram::of_locks(),
             acknowledgements: Histogram::of_calls(),

@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 
 use tokio::runtime::Handle;
 use tokio::sync::SetOnce;
+use tokio::time::Instant;
 
 use super::Shared;
 use super::access::{Access, IdentityUsage};
@@ -132,7 +133,9 @@ impl Observer {
         let status = self.ask(|shared| async move {
             let access = shared.trust.access.as_ref().map(Access::digest);
             let access = access.map(|policy| AccessStatus::new(None, policy));
-            shared.status(access).await
+            let asked = Instant::now().into_std();
+            let status = shared.status(access).await;
+            status.exchanged(asked, Instant::now().into_std())
         });
         status.await
     }

@@ -1,6 +1,6 @@
 //! The status of a server: what its engine reports, and what only the server knows.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use rustix::time::{ClockId, clock_gettime};
 
@@ -25,6 +25,7 @@ impl Shared {
             // Clients derive `whole` from this field.
             in_sync: status.in_sync && !stopping,
             tokens_ahead: self.token_lead(status.highest_token).map(|it| it.ahead),
+            clock: self.wall_clock.0().duration_since(UNIX_EPOCH).ok(),
             address: self.engine.address().to_string(),
             servers: servers.iter().map(ToString::to_string).collect(),
             leader: self.engine.leader(&status).map(|it| it.to_string()),

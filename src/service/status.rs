@@ -1,7 +1,7 @@
 //! The answer to `status`: a server's role, and what it knows of the other servers.
 
 use std::fmt;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
@@ -177,6 +177,16 @@ pub struct ServerStatus {
     /// Its isolation addresses, once it has tried them. It does so about once a minute.
     #[serde(default)]
     pub isolation_addresses: Vec<IsolationAddressStatus>,
+    /// Why a member's data would not survive a restart, and what to do, as text for people. Such a
+    /// member still serves, but is not [in sync](Self::in_sync).
+    #[serde(default)]
+    pub data_fault: Option<String>,
+    /// The time by its wall clock, since 1970.
+    #[serde(default)]
+    pub clock: Option<Duration>,
+    /// When this process asked for the status, and when it had it.
+    #[serde(skip)]
+    pub(crate) exchange: Option<(Instant, Instant)>,
 }
 
 impl ServerStatus {
@@ -186,6 +196,30 @@ impl ServerStatus {
         let member = self.member.map(|member| member.id.to_string());
         let letter = self.server.map(|server| server.to_string());
         member.or(letter).unwrap_or_default()
+    }
+
+    /// Notes between which moments of this process the server has read its clock.
+    #[doc(hidden)]
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    #[must_use]
+    pub(crate) const fn exchanged(mut self, asked: Instant, answered: Instant) -> Self {
+        self.exchange = Some((asked, answered));
+        self
+    }
+
+    /// The least and the most seconds by which its clock is ahead of `other`'s, given the round
+    /// trips. `None` if one of them has not told its time.
+    #[cfg(feature = "internals")]
+    #[doc(hidden)]
+    #[must_use]
+    pub fn clock_ahead_of(&self, other: &Self) -> Option<std::ops::RangeInclusive<f64>> {
+        let (asked, answered) = self.exchange?;
+        let (other_asked, other_answered) = other.exchange?;
+        let after = |one: Instant, other: Instant| {
+            (one - other).as_secs_f64() - (other - one).as_secs_f64()
+        };
+        let ahead = self.clock?.as_secs_f64() - other.clock?.as_secs_f64();
+        Some(ahead - after(answered, other_asked)..=ahead - after(asked, other_answered))
     }
 }
 
@@ -246,6 +280,9 @@ impl ServerStatus {
             tokens_ahead: None,
             cut_off: false,
             isolation_addresses: Vec::new(),
+            data_fault: None,
+            clock: None,
+            exchange: None,
         }
     }
 }

@@ -52,9 +52,31 @@ static ssize_t note_write(int fd, const void *bytes, ssize_t written) {
     return written;
 }
 
+// The file that this thread has synced last, and its path then.
+static __thread int synced = -1;
+static __thread ino_t synced_inode;
+static __thread char synced_path[PATH_MAX];
+
+// A rename by a raw system call passes no library. It shows in the path of that file.
+static void note_raw_rename(int next) {
+    char link[32], path[PATH_MAX] = {0};
+    struct stat file;
+    snprintf(link, sizeof link, "/proc/self/fd/%d", synced);
+    if (fstat(synced, &file) == 0 && file.st_ino == synced_inode && file.st_nlink > 0 &&
+        readlink(link, path, sizeof path - 1) > 0 && strcmp(path, synced_path) != 0) {
+        note("rename-to", path);
+    }
+    memset(synced_path, 0, sizeof synced_path);
+    snprintf(link, sizeof link, "/proc/self/fd/%d", next);
+    int is_known = fstat(next, &file) == 0 && readlink(link, synced_path, PATH_MAX - 1) > 0;
+    synced = is_known ? next : -1;
+    synced_inode = file.st_ino;
+}
+
 static int run_sync(long call, int fd) {
     int expected = fd;
     if (atomic_compare_exchange_strong(&marked, &expected, -1)) usleep(DELAY_MICROSECONDS);
+    note_raw_rename(fd);
     int result = syscall(call, fd);
     if (result == 0) note_descriptor("sync", fd);
     return result;
@@ -75,6 +97,7 @@ int fdatasync(int fd) { return run_sync(SYS_fdatasync, fd); }
 int rename(const char *from, const char *to) {
     int result = renameat(AT_FDCWD, from, AT_FDCWD, to);
     if (result == 0) note("rename-to", to);
+    synced = -1;
     return result;
 }
 

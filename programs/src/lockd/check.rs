@@ -12,7 +12,7 @@ use rustix::fs::{Access, access};
 use rustix::io::Errno;
 
 use self::listeners::{SharedAddress, check_distinct, local};
-use self::others::Others;
+use self::others::{Others, data_fault};
 use super::args::{Cli, ServerOptions, TrustError};
 use super::loopback::{LOOK_UP_TIMEOUT, LoopbackError, check_listed, check_peer_reach};
 use super::reload::TrustFiles;
@@ -50,6 +50,8 @@ enum CheckError {
         .0.display()
     )]
     InNewDataDir(PathBuf),
+    #[error("at the server that runs here, {0}")]
+    DataFault(String),
     #[error("cannot write the {log} log to {}: {source}", .path.display())]
     Log {
         log: &'static str,
@@ -107,6 +109,10 @@ async fn check(cli: &Cli, server: &ServerOptions, trust: &TrustFiles) -> Result<
             config.listen_addr()
         }
         ServerOptions::Member(options) => {
+            // A deleted directory looks like that of a new server, which would start.
+            if let Some(fault) = data_fault(options, trust).await {
+                return Err(CheckError::DataFault(fault));
+            }
             if options.check()? == DataDirState::New {
                 check_stays_empty(cli, options)?;
             }

@@ -1,5 +1,6 @@
 //! The status of the servers: a table for people, or JSON.
 
+mod clocks;
 mod summary;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -106,6 +107,15 @@ struct Known {
     /// Whether it was asked to stop.
     #[serde(skip_serializing_if = "Not::not")]
     stopping: bool,
+    /// Why its data would not survive a restart.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    data_fault: Option<String>,
+    /// How far its clock is ahead of the middle one, if it is off by more than 5 s.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    clock_offset_seconds: Option<f64>,
+    /// Whether its clock is the middle one.
+    #[serde(skip)]
+    is_clock_reference: bool,
     #[serde(skip)]
     token_lead: Option<TokenLead>,
     /// The other members, as this one sees them.
@@ -306,7 +316,9 @@ impl ServerLine {
             reachable: status.is_ok(),
             error: status.err().map(ToString::to_string),
             member_id: peer.map(|peer| peer.member.to_string()),
-            state: status.ok().map(|status| Known::new(status, leader)),
+            state: status
+                .ok()
+                .map(|status| Known::new(status, leader, servers)),
             address,
         }
     }
@@ -376,7 +388,8 @@ impl Member {
             state: member_state(server),
             up_to_date: (server.in_sync || server.role == RoleName::Leader)
                 && !is_missed
-                && !server.stopping,
+                && !server.stopping
+                && server.data_fault.is_none(),
             term: status.term.0,
             leader: status.leader.map(|leader| leader.to_string()),
             last: status.last,
@@ -407,7 +420,12 @@ impl Member {
 }
 
 impl Known {
-    fn new(status: &ServerStatus, leader: Option<&ServerStatus>) -> Self {
+    fn new(
+        status: &ServerStatus,
+        leader: Option<&ServerStatus>,
+        servers: &[&ServerStatus],
+    ) -> Self {
+        let reference = clocks::reference(servers);
         let token_lead = status.highest_token.zip(status.tokens_ahead);
         Self {
             cluster: status.cluster.map(|cluster| cluster.to_string()),
@@ -422,6 +440,9 @@ impl Known {
             cut_off: status.cut_off,
             isolation_addresses: status.isolation_addresses.clone(),
             stopping: status.stopping,
+            data_fault: status.data_fault.clone(),
+            clock_offset_seconds: reference.and_then(|it| clocks::offset(status, it)),
+            is_clock_reference: reference.is_some_and(|it| std::ptr::eq(it, status)),
             token_lead: token_lead.map(|(highest, ahead)| TokenLead { highest, ahead }),
             peers: status.peers.clone(),
             obstacle: status.obstacle.map(|obstacle| obstacle.to_string()),

@@ -97,7 +97,12 @@ pub(super) async fn compact(
             }
         }
         let after_snapshot = progress.snapshot.map_or(0, |last| last + 1);
-        if consensus.log_memory(after_snapshot..) >= threshold_of(member, trigger) {
+        let is_due = if member.health.is_snapshot_unreadable() {
+            member.health.is_rewrite_due()
+        } else {
+            consensus.log_memory(after_snapshot..) >= threshold_of(member, trigger)
+        };
+        if is_due {
             consensus.compact().await?;
         }
     }

@@ -22,10 +22,12 @@
 mod change;
 mod check;
 mod data_dir;
+mod directory;
 mod error;
 mod frame;
 mod identity;
 mod names;
+mod presence;
 mod restore_dir;
 #[cfg(feature = "testkit")]
 pub mod simulated;
@@ -50,6 +52,7 @@ pub(crate) use self::change::{Change, LogEntry, LogPosition, Recovered};
 pub(crate) use self::data_dir::DataDir;
 pub(crate) use self::error::DiskError;
 pub(crate) use self::identity::{DiskId, Format, Identity};
+pub(crate) use self::presence::NeededFiles;
 pub(crate) use self::restore_dir::RestoreDir;
 pub(crate) use self::snapshot::{SnapshotFile, SnapshotStore, SnapshotWriter};
 pub(crate) use self::stopped::StoppedDir;
@@ -69,6 +72,9 @@ pub(crate) trait Disk: fmt::Debug + Send + Sync {
 
     /// Opens an existing file.
     fn open(&self, name: &str) -> Result<Arc<dyn DiskFile>, DiskError>;
+
+    /// The file that a new process would find under this name, if any.
+    fn find(&self, name: &str) -> Result<Option<FileId>, DiskError>;
 
     /// Renames a file, and replaces the one that has the new name.
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError>;
@@ -115,6 +121,13 @@ impl dyn Disk + '_ {
     }
 }
 
+/// Tells files apart, whatever their names are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct FileId {
+    device: u64,
+    inode: u64,
+}
+
 /// An open file of a [`Disk`].
 pub(crate) trait DiskFile: fmt::Debug + Send + Sync {
     /// Returns its length.
@@ -128,6 +141,9 @@ pub(crate) trait DiskFile: fmt::Debug + Send + Sync {
 
     /// Makes everything written so far durable.
     fn sync(&self) -> Result<(), DiskError>;
+
+    /// Which file this is; none if it has never had a name.
+    fn id(&self) -> Result<Option<FileId>, DiskError>;
 
     /// When it was last written, for people. A simulated disk does not know.
     fn modified(&self) -> Option<SystemTime> {

@@ -46,6 +46,7 @@ pub(super) use self::state_machine::FromLog;
 use self::state_machine::{StateMachine, snapshot_of};
 use self::types::{Data, OnRejection, Types, entry_of};
 use super::core::Timeouts;
+use super::data_health::DataHealth;
 use super::disk::{LogWriter, Recovered, SnapshotFile, SnapshotStore};
 use super::entry::Membership;
 use super::link::{Link, LinkConfig, Links};
@@ -75,6 +76,7 @@ pub(super) struct Consensus {
     /// The leader in the published Raft state. All relayed calls wait on it.
     leader: Arc<Watched<Option<MemberId>>>,
     sent_snapshots: SentSnapshots,
+    health: DataHealth,
 }
 
 /// The progress of the log.
@@ -112,7 +114,7 @@ impl Consensus {
     pub(super) async fn join(
         link_config: LinkConfig,
         (log, disk): (Recovered, Arc<dyn LogWriter>),
-        (snapshots, kept_entries): (SnapshotStore, u64),
+        (snapshots, health, kept_entries): (SnapshotStore, DataHealth, u64),
         driver: mpsc::Sender<FromLog>,
     ) -> Result<Self, Stopped> {
         let failed = |error: io::Error| Stopped(error.to_string());
@@ -124,9 +126,9 @@ impl Consensus {
         let raft = Raft::new(
             me,
             config::config(timeouts, kept_entries)?,
-            Members::new(links.clone(), sent_snapshots.clone()),
+            Members::new(links.clone(), sent_snapshots.clone(), health.clone()),
             log.clone(),
-            StateMachine::new(driver, snapshots),
+            StateMachine::new(driver, snapshots, health.clone()),
         );
         let raft = raft.await.map_err(|error| Stopped(error.to_string()))?;
         Ok(Self {
@@ -141,6 +143,7 @@ impl Consensus {
             leaders: Arc::default(),
             leader: Arc::new(Watched::new(None)),
             sent_snapshots,
+            health,
         })
     }
 

@@ -56,10 +56,13 @@ impl QuorumHandle {
         } else {
             diagnosis.is_caught_up
         };
+        let data_fault = self.0.health.fault();
         ServerStatus {
             cluster: *self.0.cluster.borrow(),
             role,
-            in_sync,
+            // Clients derive `whole` from this field.
+            in_sync: in_sync && data_fault.is_none(),
+            data_fault,
             unconfirmed: leads && (is_leaderless || !progress.is_followed()),
             last_contact: if leads {
                 progress.last_answered

@@ -7,7 +7,8 @@ use std::time::Duration;
 #[cfg(feature = "testkit")]
 use super::disk::simulated::{SimulatedDisk, SimulatedWriter};
 use super::disk::{
-    self, DiskError, Identity, LogThread, LogWriter, Recovered, SEGMENT_BYTES, SnapshotStore, Wal,
+    self, DiskError, Identity, LogThread, LogWriter, NeededFiles, Recovered, SEGMENT_BYTES,
+    SnapshotStore, Wal,
 };
 use super::entry::Entry;
 use super::metadata::{ClusterIdentity, Metadata, MetadataStore};
@@ -54,6 +55,7 @@ impl Default for Compaction {
 pub(super) struct MemberDir {
     pub(super) metadata: Arc<MetadataStore>,
     snapshots: SnapshotStore,
+    pub(super) needed: NeededFiles,
 }
 
 /// What a data directory holds.
@@ -159,6 +161,7 @@ impl Storage {
             me,
             dir: MemberDir {
                 metadata,
+                needed: wal.needed_files(snapshots.clone()),
                 snapshots,
             },
             identity,

@@ -299,13 +299,28 @@ fn member(output: &mut Output<'_, '_>) -> fmt::Result {
             samples.collect()
         },
     )?;
+    output.gauge(
+        "lockd_data_at_risk",
+        "Whether the member's files are lost or damaged, so that a restart would lose its data.",
+        |status| status.member.map(|_| yes(status.data_fault.is_some())),
+    )?;
+    output.counters(
+        "lockd_snapshot_read_errors",
+        "Snapshots that the member could not read when it had to send them.",
+        |server| vec![(vec![], server.metrics.snapshot_read_errors.count() as f64)],
+    )?;
     output.gauge("lockd_members", "The members of the cluster.", |status| {
         Some(status.member?.members as f64)
     })
 }
 
-/// The latencies that a member measures, and the timeout that they must fit.
+/// The clock, the latencies that a member measures, and the timeout that they must fit.
 fn timing(output: &mut Output<'_, '_>) -> fmt::Result {
+    output.gauge(
+        "lockd_clock_timestamp_seconds",
+        "The time by the server's wall clock.",
+        |status| Some(status.clock?.as_secs_f64()),
+    )?;
     output.gauge(
         "lockd_election_timeout_seconds",
         "The election timeout of the member.",

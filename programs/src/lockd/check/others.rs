@@ -8,12 +8,20 @@ use futures::future::join_all;
 use crate::cluster::network;
 use crate::lockd::args::{Cli, ServerOptions};
 use crate::lockd::reload::TrustFiles;
-use lockservice::clerk::{ServerReport, status_of};
+use lockservice::clerk::{ServerReport, status_at, status_of};
+use lockservice::server::MemberOptions;
 use lockservice::transport::{Network, Servers};
 use lockservice::types::{Digest, ServerId};
 
 /// How long another server may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Asks the member that runs at the address of `options`, if any, whether it has lost its files.
+pub(super) async fn data_fault(options: &MemberOptions, trust: &TrustFiles) -> Option<String> {
+    let network = network(trust.tls.as_ref());
+    let status = status_at(&network, options.address().ok()?, TIMEOUT).await;
+    status.ok()?.data_fault
+}
 
 /// The other servers, and what they should have in common with this one.
 pub(super) struct Others {
@@ -76,6 +84,12 @@ impl Others {
             Err(error) => return vec![format!("{address} is unreachable: {error}")],
         };
         let mut findings = vec![format!("{address} answers")];
+        findings.extend(
+            status
+                .data_fault
+                .iter()
+                .map(|it| format!("at {address}, {it}")),
+        );
         if self.policy != status.access.as_ref().map(|access| access.policy) {
             findings.push(format!(
                 "{address} has another access policy: give all servers the same file"

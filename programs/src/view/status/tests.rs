@@ -640,3 +640,53 @@ fn a_cluster_is_said_not_to_serve_only_if_the_silent_members_are_no_majority() {
         assert!(!verdict.contains("NOT serve"), "{listed}: {verdict}");
     }
 }
+
+/// Gives each server a clock that is so many seconds ahead, and reads it within `round_trip`.
+fn with_clocks(mut reports: Vec<ServerReport>, ahead: &[u64], round_trip: u64) -> ClusterStatus {
+    let start = std::time::Instant::now();
+    for (index, (report, ahead)) in reports.iter_mut().zip(ahead).enumerate() {
+        // The servers are asked at different times.
+        let after = 20 * index as u64;
+        let asked = start + Duration::from_secs(after);
+        let mut status = report.status.clone().expect("a status");
+        status.clock = Some(Duration::from_secs(after + ahead));
+        status.highest_token = Some(lockservice::Token::new(7));
+        status.tokens_ahead = Some(Duration::from_mins(10));
+        report.status = Ok(status.exchanged(asked, asked + Duration::from_secs(round_trip)));
+    }
+    ClusterStatus::new(&reports)
+}
+
+#[test]
+fn a_clock_that_is_more_than_five_seconds_off_is_named_in_place_of_the_tokens() {
+    let first_sentence = |ahead: &[u64], round_trip| {
+        let status = with_clocks(cluster(3, &[]), ahead, round_trip);
+        assert!(status.is_whole());
+        let sentences = status.sentences();
+        assert_eq!(sentences.len(), 2, "{sentences:?}");
+        sentences[0].clone()
+    };
+    for (ahead, round_trip, expected) in [
+        (
+            &[600, 0, 0][..],
+            0,
+            "The clock of A is 10m ahead of that of",
+        ),
+        (&[600, 600, 0], 0, "The clock of C is 10m behind that of"),
+        (&[0, 6, 0], 0, "The clock of B is 6s ahead of that of"),
+        (&[0, 5, 0], 0, "At C, tokens have reached"),
+        (&[0, 7, 0], 2, "At C, tokens have reached"),
+        (&[0, 8, 0], 2, "The clock of B is 8s ahead of that of"),
+    ] {
+        let sentence = first_sentence(ahead, round_trip);
+        assert!(sentence.starts_with(expected), "{ahead:?}: {sentence}");
+    }
+}
+
+#[test]
+fn a_server_that_tells_no_time_is_left_out_of_the_comparison() {
+    let status = with_clocks(cluster(3, &[]), &[0, 60], 0);
+    let json: Value = serde_json::from_str(&status.json().expect("it encodes")).expect("JSON");
+    let offsets = [0, 1, 2].map(|it| json["servers"][it]["clock_offset_seconds"].as_f64());
+    assert_eq!(offsets, [Some(-60.0), None, None]);
+}

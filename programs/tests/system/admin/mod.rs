@@ -1,5 +1,7 @@
 //! The admin listener of real servers: health checks, metrics, the API, and who gets in.
 
+#[cfg(target_os = "linux")]
+mod clocks;
 mod metrics;
 mod probes;
 mod single;

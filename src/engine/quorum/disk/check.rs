@@ -9,9 +9,9 @@ use std::sync::Arc;
 use super::names::LOCK;
 use super::snapshot::open_newest;
 use super::wal::recovery::verify;
-use super::{Disk, DiskError, Identity};
+use super::{Disk, DiskError, Identity, SnapshotFile};
 
-/// Checks the log, the beginning of the newest snapshot, and the right to write them.
+/// Checks the log, the newest snapshot, and the right to write them.
 pub(super) fn check_files(disk: &Arc<dyn Disk>, identity: &Identity) -> Result<(), DiskError> {
     let mut previous = None;
     while let Err(error) = attempt(disk, identity) {
@@ -31,8 +31,8 @@ fn attempt(disk: &Arc<dyn Disk>, identity: &Identity) -> Result<(), DiskError> {
     // The log comes first, because a snapshot is published before the purge that relies on it.
     let purged = verify(&**disk, identity)?.purged;
     let snapshot = open_newest(disk, &disk.list()?)?;
-    if purged > snapshot.map(|snapshot| snapshot.at()) {
+    if purged > snapshot.as_ref().map(SnapshotFile::at) {
         return Err(disk.missing("snapshot"));
     }
-    Ok(())
+    snapshot.as_ref().map_or(Ok(()), SnapshotFile::verify)
 }

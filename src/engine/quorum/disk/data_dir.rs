@@ -78,7 +78,7 @@ impl DataDir {
         let identity = identity(path)?;
         must_restrict(path, identity.is_none())?;
         if let Some(identity) = &identity {
-            let disk: Arc<dyn Disk> = Arc::new(SystemDisk::new(path, None));
+            let disk: Arc<dyn Disk> = Arc::new(SystemDisk::new(path, None)?);
             check_files(&disk, identity)?;
         }
         Ok(identity)
@@ -117,7 +117,7 @@ pub(super) fn claim(path: &Path, is_new: bool) -> Result<Arc<dyn Disk>, DiskErro
             .map_err(DiskError::io("restrict the permissions of", path))?;
         tracing::info!("changed the permissions of {} to 0700", path.display());
     }
-    Ok(Arc::new(SystemDisk::new(path, Some(lock(path)?))))
+    Ok(Arc::new(SystemDisk::new(path, Some(lock(path)?))?))
 }
 
 /// Creates the directory durably, unless it exists.
@@ -156,7 +156,7 @@ fn must_restrict(path: &Path, is_new: bool) -> Result<bool, DiskError> {
 /// A new directory must be empty, because it may be another program's. Only a crash can have left a
 /// lock and half an identity there.
 fn identity(path: &Path) -> Result<Option<Identity>, DiskError> {
-    let disk = SystemDisk::new(path, None);
+    let disk = SystemDisk::new(path, None)?;
     let names = disk.list()?;
     if names.iter().any(|name| is_data(name)) {
         return Identity::read(&disk).map(Some);

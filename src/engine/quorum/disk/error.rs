@@ -44,8 +44,9 @@ pub(crate) enum DiskError {
 }
 
 /// What to do with a server that lost durable data.
-const REPLACE: &str = "remove this server from the cluster, empty its data directory, and add it \
-                       again as a new one";
+const REPLACE: &str = "if a majority of the members runs, remove this server from the cluster, \
+                       empty its data directory, and add it again as a new one. If no majority is \
+                       left, keep all data, and see `lockd restore --help`";
 
 impl DiskError {
     /// Adds the action and the file to an error of the system.
@@ -55,6 +56,14 @@ impl DiskError {
             path: path.to_owned(),
             source: Arc::new(source),
         }
+    }
+
+    /// Names the file of an error from reading it by another path.
+    pub(super) fn of_file(mut self, file: PathBuf) -> Self {
+        if let Self::Io { path, .. } | Self::Damaged { path, .. } = &mut self {
+            *path = file;
+        }
+        self
     }
 
     /// What is wrong, without the advice for a server.
@@ -92,7 +101,7 @@ impl DiskError {
         let advice = match self {
             Self::Io { path, source, .. } => return io_advice(path, source).to_owned(),
             Self::Damaged { .. } => REPLACE,
-            Self::Missing { .. } => &format!("put it back, or {REPLACE}"),
+            Self::Missing { .. } => &format!("put it back, or else, {REPLACE}"),
             Self::Exposed { path, is_new } => &restriction(path, *is_new),
             Self::InUse { .. } => "stop it, or give this server another directory",
             Self::OtherFormat { .. } => "start it with the `lockd` that wrote it",

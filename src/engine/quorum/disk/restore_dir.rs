@@ -35,7 +35,7 @@ impl RestoreDir {
             let path = path.to_owned();
             return Err(DiskError::OtherOwner { path });
         }
-        check_unused(&SystemDisk::read_only(path, None))
+        check_unused(&SystemDisk::read_only(path, None)?)
     }
 
     /// Opens and locks the directory, and creates it if there is none.
@@ -75,6 +75,10 @@ impl RestoreDir {
     pub(crate) fn finish(mut self, format: Format, cluster: Bytes) -> Result<(), DiskError> {
         self.identity.cluster = Some(cluster);
         self.identity.write_as(format, &*self.disk)?;
+        // A write fails for no directory that was deleted or moved during the wait.
+        if self.disk.find(RESTORING)?.is_none() {
+            return Err(self.disk.missing(RESTORING));
+        }
         self.disk.remove(RESTORING)?;
         self.disk.sync()
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 pub(crate) use self::writer::SimulatedWriter;
 use super::names::{is_new_snapshot, snapshot_position};
-use super::{Disk, DiskError, DiskFile, DiskId, Identity, LogPosition, SnapshotFile};
+use super::{Disk, DiskError, DiskFile, DiskId, FileId, Identity, LogPosition, SnapshotFile};
 use crate::engine::task;
 use crate::poison::locked;
 
@@ -80,6 +80,8 @@ struct Files {
     fault: Option<(usize, Fault)>,
     /// How many operations of the next publication of a snapshot succeed before a crash.
     crash_in_publication: Option<usize>,
+    /// Whether there is no space for a new snapshot.
+    refuses_snapshots: bool,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -254,6 +256,11 @@ impl SimulatedDisk {
         self.files().crash_in_publication = Some(operations);
     }
 
+    /// Sets whether the disk lacks the space for a new snapshot, but not for the log.
+    pub fn refuse_snapshots(&self, refuses: bool) {
+        self.files().refuses_snapshots = refuses;
+    }
+
     /// Whether an operation has met [`Fault::Crashes`].
     #[must_use]
     pub fn has_crashed(&self) -> bool {
@@ -361,7 +368,18 @@ fn named(name: &str) -> impl FnOnce(io::Error) -> DiskError {
     DiskError::io("use", Path::new(name))
 }
 
+const fn id_of(node: usize) -> FileId {
+    FileId {
+        device: 0,
+        inode: node as u64,
+    }
+}
+
 impl Disk for SimulatedDisk {
+    fn find(&self, name: &str) -> Result<Option<FileId>, DiskError> {
+        Ok(self.files().names.get(name).copied().map(id_of))
+    }
+
     fn list(&self) -> Result<Vec<String>, DiskError> {
         Ok(self.names())
     }
@@ -369,6 +387,9 @@ impl Disk for SimulatedDisk {
     fn create(&self, name: &str, size: u64) -> Result<Arc<dyn DiskFile>, DiskError> {
         let mut files = self.files();
         files.next(true).map_err(named(name))?;
+        if files.refuses_snapshots && is_new_snapshot(name) {
+            return Err(named(name)(io::ErrorKind::StorageFull.into()));
+        }
         let mut node = Node::default();
         node.written
             .resize(usize::try_from(size).expect("it fits"), 0);
@@ -440,6 +461,10 @@ impl SimulatedFile {
 }
 
 impl DiskFile for SimulatedFile {
+    fn id(&self) -> Result<Option<FileId>, DiskError> {
+        Ok(Some(id_of(self.node)))
+    }
+
     fn size(&self) -> Result<u64, DiskError> {
         Ok(self.disk.files().nodes[self.node].written.len() as u64)
     }

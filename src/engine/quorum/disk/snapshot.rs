@@ -299,7 +299,26 @@ impl SnapshotFile {
 
     /// Reads and checks the chunks. If one is damaged or missing, the last item is an error.
     pub(crate) fn chunks(&self) -> impl Iterator<Item = Result<Vec<u8>, DiskError>> + Send + use<> {
-        Chunks::new(self.0.file.clone()).skip(1)
+        // The file was opened under its temporary name, which it may have lost since.
+        let name = self.0.temporary.name().clone();
+        let path = self
+            .disk()
+            .path()
+            .join(name.unwrap_or_else(|| snapshot_name(self.at())));
+        let frames = Chunks::new(self.0.file.clone()).enumerate();
+        // The first frame is the header, which is no chunk, but can be damaged too.
+        let chunks = frames.filter(|(index, frame)| *index > 0 || frame.is_err());
+        chunks.map(move |(_, chunk)| chunk.map_err(|error| error.of_file(path.clone())))
+    }
+
+    /// Reads and checks the whole file.
+    pub(crate) fn verify(&self) -> Result<(), DiskError> {
+        self.chunks().try_for_each(|chunk| chunk.map(drop))
+    }
+
+    /// Whether `other` is the same file, and not only of the same entry.
+    pub(crate) fn is(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
     }
 }
 

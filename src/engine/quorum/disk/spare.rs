@@ -3,15 +3,15 @@
 //! A sync is a third faster if the file system has no new block and no new length to record. So a
 //! thread fills the next segment with zeros before the log needs it.
 
-use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt as _;
-use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
+use super::directory::Directory;
+use super::names::SPARE;
 use crate::poison::{locked, unpoisoned};
 
 /// How much is synced at a time: 256 KiB. More would hold up the syncs of others.
@@ -27,38 +27,32 @@ const FILL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Makes files of zeros in a directory, one ahead.
 #[derive(Debug)]
 pub(super) struct Spare {
-    path: PathBuf,
-    /// The lock of the directory: nobody else may use it while the thread writes.
-    lock: Option<Arc<File>>,
+    /// It stays locked while the thread writes.
+    directory: Arc<Directory>,
     /// Receives the size of the next file once it is filled, and nothing if filling failed.
     next: Mutex<Option<Receiver<u64>>>,
 }
 
 impl Spare {
-    pub(super) const fn new(path: PathBuf, lock: Option<Arc<File>>) -> Self {
+    pub(super) const fn new(directory: Arc<Directory>) -> Self {
         let next = Mutex::new(None);
-        Self { path, lock, next }
+        Self { directory, next }
     }
 
-    /// Makes a file with `size` zeros, which are on the disk, and has `take` move it away. Then
-    /// begins the next one.
-    pub(super) fn make(
-        &self,
-        size: u64,
-        take: impl FnOnce(&Path) -> io::Result<()>,
-    ) -> io::Result<()> {
+    /// Makes the file `name` with `size` zeros, which are on the disk. Then begins the next one.
+    pub(super) fn make(&self, name: &str, size: u64) -> io::Result<()> {
         let mut next = locked(&self.next);
         let made = next.take().and_then(|next| next.recv().ok());
-        if made != Some(size) {
-            fill(&self.path, size)?;
+        // Somebody may have deleted the file that was made ahead.
+        if made != Some(size) || self.directory.rename(SPARE, name).is_err() {
+            fill(&self.directory, size)?;
+            self.directory.rename(SPARE, name)?;
         }
-        take(&self.path)?;
         let (made, receiver) = sync_channel(1);
-        let path = self.path.clone();
-        let lock = self.lock.clone();
+        let directory = self.directory.clone();
         let fill = move || {
-            let filled = fill(&path, size);
-            drop(lock);
+            let filled = fill(&directory, size);
+            drop(directory);
             // If filling the file fails, or the thread cannot be started, the next call of `make`
             // fills the file itself.
             filled.map(|()| made.send(size))
@@ -77,17 +71,17 @@ impl Drop for Spare {
     }
 }
 
-fn fill(path: &Path, size: u64) -> io::Result<()> {
-    let filled = write_zeros(path, size);
+fn fill(directory: &Directory, size: u64) -> io::Result<()> {
+    let filled = write_zeros(directory, size);
     if filled.is_err() {
         // The partial file is removed, so that a full disk keeps its little space for other files.
-        let _ = fs::remove_file(path);
+        let _ = directory.remove(SPARE);
     }
     filled
 }
 
-fn write_zeros(path: &Path, size: u64) -> io::Result<()> {
-    let file = File::create(path)?;
+fn write_zeros(directory: &Directory, size: u64) -> io::Result<()> {
+    let file = directory.create(SPARE)?;
     for offset in (0..size).step_by(PAGE.len()) {
         file.write_all_at(PAGE, offset)?;
         if (offset + PAGE.len() as u64).is_multiple_of(SYNC_BYTES) {

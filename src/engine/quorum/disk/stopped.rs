@@ -25,7 +25,7 @@ pub(crate) struct StoppedDir {
 impl StoppedDir {
     /// Reads a directory, which may be read-only.
     pub(crate) fn open(path: &Path) -> Result<Self, DiskError> {
-        Self::on(Arc::new(SystemDisk::read_only(path, lock_shared(path)?)))
+        Self::on(Arc::new(SystemDisk::read_only(path, lock_shared(path)?)?))
     }
 
     pub(crate) fn on(disk: Arc<dyn Disk>) -> Result<Self, DiskError> {

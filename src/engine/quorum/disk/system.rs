@@ -1,97 +1,128 @@
 //! The [`Disk`] of the operating system.
+//!
+//! If somebody deletes the files of a running member, its memory may be the last copy of the state.
+//! So a file or a directory that has vanished fails no write, just as it fails none to a file that
+//! is still open. The member finds the loss by [`Disk::find`], and reports it.
 
-use std::fs::{self, File, OpenOptions};
-use std::io;
-use std::os::unix::fs::FileExt as _;
+use std::fs::{self, File, Metadata};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use super::names::SPARE;
+use rustix::fs::OFlags;
+
+use super::directory::Directory;
 use super::spare::Spare;
-use super::{Disk, DiskError, DiskFile};
+use super::{Disk, DiskError, DiskFile, FileId};
 
 /// A directory of the operating system.
 #[derive(Debug)]
 pub(crate) struct SystemDisk {
     path: PathBuf,
+    directory: Arc<Directory>,
     spare: Spare,
-    /// Whether files are opened for writing too.
-    is_writable: bool,
-    /// Holds the lock for as long as anything can write here.
-    _lock: Option<Arc<File>>,
+    /// Whether files are opened for reading only, or for writing too.
+    access: OFlags,
 }
 
 impl SystemDisk {
-    pub(super) fn new(path: &Path, lock: Option<File>) -> Self {
-        let lock = lock.map(Arc::new);
-        Self {
+    pub(super) fn new(path: &Path, lock: Option<File>) -> Result<Self, DiskError> {
+        let directory = Directory::open(path, lock).map_err(DiskError::io("open", path))?;
+        let directory = Arc::new(directory);
+        Ok(Self {
             path: path.to_owned(),
-            spare: Spare::new(path.join(SPARE), lock.clone()),
-            is_writable: true,
-            _lock: lock,
-        }
+            spare: Spare::new(directory.clone()),
+            directory,
+            access: OFlags::RDWR,
+        })
     }
 
-    /// A directory whose files need only be readable.
-    pub(super) fn read_only(path: &Path, lock: Option<File>) -> Self {
-        Self {
-            is_writable: false,
-            ..Self::new(path, lock)
-        }
+    /// Opens a directory whose files need only be readable.
+    pub(super) fn read_only(path: &Path, lock: Option<File>) -> Result<Self, DiskError> {
+        Ok(Self {
+            access: OFlags::RDONLY,
+            ..Self::new(path, lock)?
+        })
     }
 
-    fn file(&self, name: &str, options: &OpenOptions) -> Result<SystemFile, DiskError> {
-        let path = self.path.join(name);
-        let file = options.open(&path).map_err(DiskError::io("open", &path))?;
-        Ok(SystemFile { path, file })
+    /// Ignores the error for a file that has vanished.
+    fn change(
+        &self,
+        action: &'static str,
+        name: &str,
+        done: io::Result<()>,
+    ) -> Result<(), DiskError> {
+        match done {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            done => done.map_err(DiskError::io(action, &self.path.join(name))),
+        }
     }
 }
 
 impl Disk for SystemDisk {
     fn list(&self) -> Result<Vec<String>, DiskError> {
-        let entries = fs::read_dir(&self.path).and_then(Iterator::collect::<io::Result<Vec<_>>>);
-        let entries = entries.map_err(DiskError::io("list", &self.path))?;
-        let names = entries.iter().map(fs::DirEntry::file_name);
-        Ok(names
-            .map(|name| name.to_string_lossy().into_owned())
-            .collect())
+        self.directory
+            .list()
+            .map_err(DiskError::io("list", &self.path))
     }
 
     fn create(&self, name: &str, size: u64) -> Result<Arc<dyn DiskFile>, DiskError> {
-        if size > 0 {
-            let path = self.path.join(name);
-            let made = self.spare.make(size, |spare| fs::rename(spare, &path));
-            made.map_err(DiskError::io("reserve space for", &path))?;
-            return self.open(name);
+        let path = self.path.join(name);
+        let (action, made) = if size > 0 {
+            let made = self.spare.make(name, size);
+            let opened = made.and_then(|()| self.directory.open_file(name, OFlags::RDWR));
+            ("reserve space for", opened)
+        } else {
+            ("open", self.directory.create(name))
+        };
+        match made {
+            Ok(file) => Ok(Arc::new(SystemFile { path, file })),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Arc::new(Deleted(path))),
+            Err(error) => Err(DiskError::io(action, &path)(error)),
         }
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).create(true).truncate(true);
-        Ok(Arc::new(self.file(name, &options)?))
     }
 
     fn open(&self, name: &str) -> Result<Arc<dyn DiskFile>, DiskError> {
-        let file = self.file(name, OpenOptions::new().read(true).write(self.is_writable))?;
-        Ok(Arc::new(file))
+        let path = self.path.join(name);
+        let file = self.directory.open_file(name, self.access);
+        let file = file.map_err(DiskError::io("open", &path))?;
+        Ok(Arc::new(SystemFile { path, file }))
+    }
+
+    fn find(&self, name: &str) -> Result<Option<FileId>, DiskError> {
+        let path = self.path.join(name);
+        match fs::metadata(&path) {
+            Ok(metadata) => Ok(Some(id_of(&metadata))),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(DiskError::io("find", &path)(error)),
+        }
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
-        let from = self.path.join(from);
-        let to = self.path.join(to);
-        fs::rename(&from, &to).map_err(DiskError::io("rename", &from))
+        self.change("rename", from, self.directory.rename(from, to))
     }
 
     fn remove(&self, name: &str) -> Result<(), DiskError> {
-        let path = self.path.join(name);
-        fs::remove_file(&path).map_err(DiskError::io("remove", &path))
+        self.change("remove", name, self.directory.remove(name))
     }
 
     fn sync(&self) -> Result<(), DiskError> {
-        sync_directory(&self.path)
+        self.directory
+            .sync()
+            .map_err(DiskError::io("sync", &self.path))
     }
 
     fn path(&self) -> &Path {
         &self.path
+    }
+}
+
+fn id_of(metadata: &Metadata) -> FileId {
+    FileId {
+        device: metadata.dev(),
+        inode: metadata.ino(),
     }
 }
 
@@ -129,11 +160,47 @@ impl DiskFile for SystemFile {
         synced.map_err(DiskError::io("sync", &self.path))
     }
 
+    fn id(&self) -> Result<Option<FileId>, DiskError> {
+        let metadata = self.file.metadata();
+        let metadata = metadata.map_err(DiskError::io("read", &self.path))?;
+        Ok(Some(id_of(&metadata)))
+    }
+
     fn modified(&self) -> Option<SystemTime> {
         self.file.metadata().and_then(|it| it.modified()).ok()
     }
 
     fn path(&self) -> &Path {
         &self.path
+    }
+}
+
+/// A file that was to be made in a deleted directory. It discards what is written.
+#[derive(Debug)]
+struct Deleted(PathBuf);
+
+impl DiskFile for Deleted {
+    fn size(&self) -> Result<u64, DiskError> {
+        Err(DiskError::io("read", &self.0)(ErrorKind::NotFound.into()))
+    }
+
+    fn read_at(&self, _: &mut [u8], _: u64) -> Result<(), DiskError> {
+        self.size().map(drop)
+    }
+
+    fn write_at(&self, _: &[u8], _: u64) -> Result<(), DiskError> {
+        Ok(())
+    }
+
+    fn sync(&self) -> Result<(), DiskError> {
+        Ok(())
+    }
+
+    fn id(&self) -> Result<Option<FileId>, DiskError> {
+        Ok(None)
+    }
+
+    fn path(&self) -> &Path {
+        &self.0
     }
 }

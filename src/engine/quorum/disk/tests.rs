@@ -5,6 +5,7 @@ mod damage;
 mod data_dir;
 mod history;
 mod log;
+mod presence;
 mod properties;
 mod purge;
 mod snapshot;

@@ -16,7 +16,7 @@
 pub(super) mod recovery;
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use bytes::BufMut as _;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -24,7 +24,11 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::change::Summary;
 use super::frame::{self, HEADER_BYTES, Header, Mark};
 use super::names::{NEW_SEGMENT, segment_name};
-use super::{Change, Disk, DiskError, DiskFile, DiskId, Identity, LogPosition, Recovered};
+use super::presence::{NeededFiles, Segments};
+use super::{
+    Change, Disk, DiskError, DiskFile, DiskId, Identity, LogPosition, Recovered, SnapshotStore,
+};
+use crate::poison::locked;
 
 /// The length of a segment: 4 MiB. With larger ones, more of the log outlives a purge. Smaller ones
 /// begin more often, which takes some more syncs each time.
@@ -66,6 +70,14 @@ impl Segment {
         }
     }
 
+    /// The segments from the number `oldest` up to this one.
+    fn segments_from(&self, oldest: u64) -> Segments {
+        Segments {
+            numbers: oldest..=self.number,
+            open: self.file.clone(),
+        }
+    }
+
     /// Whether a frame and a mark behind it fit.
     const fn has_room(&self, frame: usize) -> bool {
         frame::align(self.end + frame as u64) + HEADER_BYTES as u64 <= self.bytes
@@ -88,6 +100,8 @@ pub(crate) struct Wal {
     current: Segment,
     /// The number of the oldest segment that is needed, as the last frame says.
     oldest: u64,
+    /// Follows `oldest` and `current`, for a check on another thread.
+    needed: Arc<Mutex<Segments>>,
     summary: Summary,
     frame: Vec<u8>,
     failure: Option<DiskError>,
@@ -122,6 +136,7 @@ impl Wal {
             disk,
             id,
             segment_bytes,
+            needed: Arc::new(Mutex::new(log.current.segments_from(log.oldest))),
             closed: log.closed,
             current: log.current,
             oldest: log.oldest,
@@ -212,6 +227,14 @@ impl Wal {
         closed + self.current.end
     }
 
+    /// The files of this log and of `snapshots`, which follow all later changes.
+    pub(crate) fn needed_files(&self, snapshots: SnapshotStore) -> NeededFiles {
+        NeededFiles {
+            segments: self.needed.clone(),
+            snapshots,
+        }
+    }
+
     fn unless_failed(
         &mut self,
         act: impl FnOnce(&mut Self) -> Result<(), DiskError>,
@@ -246,6 +269,7 @@ impl Wal {
         } else {
             self.write_new_segment(summary.purged)?;
         }
+        *locked(&self.needed) = self.current.segments_from(self.oldest);
         self.summary = summary;
         Ok(())
     }

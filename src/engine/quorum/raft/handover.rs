@@ -48,6 +48,9 @@ impl Consensus {
         if self.is_stalled() {
             return Some("the disk has stalled");
         }
+        if self.health.should_hand_over() {
+            return Some("it has no readable snapshot to send");
+        }
         self.is_unreachable_for_majority()
             .then_some("a majority cannot connect to this member; check firewalls and --advertise")
     }

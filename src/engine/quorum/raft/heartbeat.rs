@@ -43,6 +43,7 @@ impl Consensus {
                 && self.can_take_over(next.member)
             {
                 tracing::warn!("handing over to member {}: {why}", next.member);
+                self.health.note_handover();
                 self.hand_over(next.member).await?;
             } else if self.can_lead() {
                 self.elections.note_leader(term, self.me);

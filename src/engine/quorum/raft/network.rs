@@ -25,6 +25,7 @@ use super::acknowledged::Acknowledged;
 use super::sent_snapshots::SentSnapshots;
 use super::types::{RaftVote, Types, body_of};
 use crate::config::MAX_PAYLOAD_BYTES;
+use crate::engine::quorum::data_health::DataHealth;
 use crate::engine::quorum::disk::SnapshotFile;
 use crate::engine::quorum::link::{Client, Link, Links};
 use crate::engine::quorum::protocol::{
@@ -45,14 +46,20 @@ pub(super) struct Members {
     links: Links,
     acknowledged: BTreeMap<MemberId, Acknowledged>,
     sent_snapshots: SentSnapshots,
+    health: DataHealth,
 }
 
 impl Members {
-    pub(super) const fn new(links: Links, sent_snapshots: SentSnapshots) -> Self {
+    pub(super) const fn new(
+        links: Links,
+        sent_snapshots: SentSnapshots,
+        health: DataHealth,
+    ) -> Self {
         Self {
             links,
             acknowledged: BTreeMap::new(),
             sent_snapshots,
+            health,
         }
     }
 }
@@ -63,6 +70,7 @@ pub(super) struct Member {
     id: MemberId,
     acknowledged: Acknowledged,
     sent_snapshots: SentSnapshots,
+    health: DataHealth,
     link: Link,
     links: Links,
     address: Addr,
@@ -76,6 +84,7 @@ impl RaftNetworkFactory<Types> for Members {
             id: target,
             acknowledged: self.acknowledged.entry(target).or_default().clone(),
             sent_snapshots: self.sent_snapshots.clone(),
+            health: self.health.clone(),
             link: self.links.to(target, address),
             links: self.links.clone(),
             address: address.clone(),
@@ -313,6 +322,10 @@ impl NetSnapshot<Types> for Member {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        // openraft has no error for a local fault that passes, so it is told to try again later.
+        if self.health.is_snapshot_unreadable() {
+            return Err(unreachable("this member's snapshot is being rewritten").into());
+        }
         // The snapshot gets a connection of its own, so that it delays no heartbeat.
         let link = self.links.separate(self.id, &self.address);
         let sent = async {
@@ -325,6 +338,7 @@ impl NetSnapshot<Types> for Member {
                 vote.into(),
                 &(&snapshot.meta).into(),
                 snapshot.snapshot,
+                &self.health,
             )
             .await
         };

@@ -12,6 +12,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::read_ahead::read_ahead;
 use super::types::{RaftLogId, RaftMembership, RaftSnapshotMeta, Types, body_of};
+use crate::engine::quorum::data_health::DataHealth;
 use crate::engine::quorum::disk::{SnapshotFile, SnapshotStore};
 use crate::engine::quorum::protocol::SnapshotMeta;
 use crate::engine::quorum::snapshots::{self, Decoder};
@@ -41,15 +42,21 @@ pub(in crate::engine::quorum) enum FromLog {
 pub(in crate::engine::quorum) struct StateMachine {
     driver: mpsc::Sender<FromLog>,
     snapshots: SnapshotStore,
+    health: DataHealth,
     applied: Option<RaftLogId>,
     membership: RaftMembership,
 }
 
 impl StateMachine {
-    pub(super) fn new(driver: mpsc::Sender<FromLog>, snapshots: SnapshotStore) -> Self {
+    pub(super) fn new(
+        driver: mpsc::Sender<FromLog>,
+        snapshots: SnapshotStore,
+        health: DataHealth,
+    ) -> Self {
         Self {
             driver,
             snapshots,
+            health,
             applied: None,
             membership: StoredMembership::default(),
         }
@@ -104,6 +111,7 @@ impl RaftStateMachine<Types> for StateMachine {
                 last_membership: self.membership.clone(),
             },
             snapshots: self.snapshots.clone(),
+            health: self.health.clone(),
         }
     }
 
@@ -129,6 +137,7 @@ impl RaftStateMachine<Types> for StateMachine {
             let snapshots = self.snapshots.clone();
             let publish = move || snapshots.publish(&file);
             self.snapshots.disk().run(publish).await??;
+            self.health.note_readable();
             let index = position.index;
             tracing::info!("installed the leader's snapshot up to entry {index}");
         }
@@ -169,6 +178,7 @@ pub(in crate::engine::quorum) struct Builder {
     frozen: Option<oneshot::Receiver<crate::machine::Snapshot>>,
     meta: RaftSnapshotMeta,
     snapshots: SnapshotStore,
+    health: DataHealth,
 }
 
 impl RaftSnapshotBuilder<Types> for Builder {
@@ -180,7 +190,17 @@ impl RaftSnapshotBuilder<Types> for Builder {
         let state = frozen.await.map_err(io::Error::other)?;
         let meta = SnapshotMeta::from(&self.meta);
         let store = self.snapshots.clone();
-        let write = move || snapshots::write(&store, &meta, state);
-        snapshot_of(self.snapshots.disk().run(write).await??)
+        if !self.health.is_snapshot_unreadable() {
+            let write = move || snapshots::write(&store, &meta, state);
+            return snapshot_of(self.snapshots.disk().run(write).await??);
+        }
+        let rewrite = move || snapshots::write(&store, &meta, state)?.verify();
+        // An error would end the member, whose memory is its only readable copy.
+        match self.snapshots.disk().run(rewrite).await? {
+            Ok(()) => self.health.note_readable(),
+            Err(error) => self.health.note_failed_rewrite(&error),
+        }
+        let current = self.snapshots.current();
+        snapshot_of(current.ok_or_else(|| io::Error::other("there is no snapshot"))?)
     }
 }

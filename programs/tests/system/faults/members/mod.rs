@@ -10,6 +10,7 @@ mod dev;
 #[cfg(target_os = "linux")]
 mod handover;
 mod history;
+mod lost_files;
 mod outcomes;
 #[cfg(target_os = "linux")]
 mod replicas;

@@ -4,10 +4,11 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use super::super::check::check_files;
+use super::super::names::snapshot_name;
 use super::super::simulated::SimulatedDisk;
 use super::super::wal::recovery::verify;
 use super::super::{
-    Change, Disk, DiskError, DiskFile, DiskId, Identity, LogPosition, SnapshotStore, Wal,
+    Change, Disk, DiskError, DiskFile, DiskId, FileId, Identity, LogPosition, SnapshotStore, Wal,
 };
 use super::history::{SEGMENT_BYTES, entry, open, write_all, writes};
 
@@ -108,6 +109,9 @@ impl Disk for Purging {
         }
         self.disk.open(name)
     }
+    fn find(&self, name: &str) -> Result<Option<FileId>, DiskError> {
+        self.disk.find(name)
+    }
     fn rename(&self, _: &str, _: &str) -> Result<(), DiskError> {
         unreachable!("a check only reads")
     }
@@ -128,4 +132,26 @@ fn a_check_tolerates_a_segment_that_is_purged_meanwhile() {
     let (wal, _) = open(&disk).expect("no damage");
     let server = Mutex::new(Some(wal));
     assert_eq!(check(Purging { disk, server }), Ok(()));
+}
+
+#[test]
+fn a_check_reads_the_whole_snapshot() {
+    let disk = written();
+    let store = SnapshotStore::open(Arc::new(disk.clone())).expect("a store");
+    let at = LogPosition { term: 5, index: 41 };
+    let mut file = store.begin(at, b"header").expect("a file");
+    file.push(&[7; 1_000]).expect("written");
+    store
+        .publish(&file.finish().expect("written"))
+        .expect("renamed");
+    assert_eq!(check(disk.clone()), Ok(()));
+    disk.tamper(&snapshot_name(at), |bytes| bytes[900] ^= 1);
+    let error = check(disk).expect_err("it is damaged");
+    assert!(error.starts_with(&snapshot_name(at)), "{error}");
+    let advice = [
+        "remove this server",
+        "If no majority is left",
+        "`lockd restore",
+    ];
+    assert!(advice.iter().all(|it| error.contains(it)), "{error}");
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use super::super::simulated::SimulatedDisk;
-use super::super::{Change, Disk, DiskError, DiskFile, LogThread, LogWriter as _};
+use super::super::{Change, Disk, DiskError, DiskFile, FileId, LogThread, LogWriter as _};
 use super::history::{SEGMENT_BYTES, entry, open_on};
 
 const ENTRIES: u64 = 80;
@@ -35,6 +35,9 @@ impl Disk for Gated {
     }
     fn open(&self, name: &str) -> Result<Arc<dyn DiskFile>, DiskError> {
         self.disk.open(name)
+    }
+    fn find(&self, name: &str) -> Result<Option<FileId>, DiskError> {
+        self.disk.find(name)
     }
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
         self.disk.rename(from, to)

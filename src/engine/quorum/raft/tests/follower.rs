@@ -16,6 +16,7 @@ use super::super::log_store::LogStore;
 use super::super::types::entry_of;
 use super::super::{Consensus, RaftRole, RaftState};
 use super::network::link_config;
+use super::store::health_of;
 use super::store::{drive, vote};
 use crate::engine::quorum::Storage;
 use crate::engine::quorum::disk::simulated::SimulatedDisk;
@@ -32,7 +33,8 @@ async fn start(disk: &SimulatedDisk) -> (Consensus, watch::Receiver<RaftState>) 
     let (driver, entries) = mpsc::channel(1);
     tokio::spawn(drive(entries));
     let links = link_config(Arc::new(MemoryNetwork::new()));
-    let snapshots = (storage.dir.snapshots().clone(), 1);
+    let snapshots = storage.dir.snapshots();
+    let snapshots = (snapshots.clone(), health_of(snapshots), 1);
     let joined = Consensus::join(links, storage.log, snapshots, driver).await;
     let consensus = joined.unwrap();
     let (tell, state) = watch::channel(RaftState::default());

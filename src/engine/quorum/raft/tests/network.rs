@@ -24,6 +24,7 @@ use tracing::Level;
 use super::super::network::{Member, Members, RaftError};
 use super::super::sent_snapshots::SentSnapshots;
 use super::super::types::{Data, RaftEntry, RaftLogId, RaftVote, Types};
+use super::store::health_of;
 use crate::config::{LONGEST_WAIT, MAX_FRAME_BYTES, MAX_PAYLOAD_BYTES, Timing};
 use crate::engine::quorum::core::Timeouts;
 use crate::engine::quorum::disk::simulated::SimulatedDisk;
@@ -71,7 +72,10 @@ pub(super) fn link_config(network: Arc<dyn Network>) -> LinkConfig {
 }
 
 async fn member(network: Arc<dyn Network>, address: &Addr) -> Member {
-    let mut members = Members::new(Links::new(link_config(network)), SentSnapshots::default());
+    let snapshots = SnapshotStore::open(Arc::new(SimulatedDisk::new(1)));
+    let health = health_of(&snapshots.unwrap());
+    let links = Links::new(link_config(network));
+    let mut members = Members::new(links, SentSnapshots::default(), health);
     members.new_client(MemberId(2), address).await
 }
 

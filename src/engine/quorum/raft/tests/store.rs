@@ -19,6 +19,7 @@ use super::super::log_store::LogStore;
 use super::super::state_machine::{FromLog, StateMachine};
 use super::super::types::{RaftEntry, RaftVote, Types, entry_of};
 use crate::engine::quorum::Storage;
+use crate::engine::quorum::data_health::DataHealth;
 use crate::engine::quorum::disk::simulated::{SimulatedDisk, SimulatedWriter};
 use crate::engine::quorum::disk::{DataDir, SnapshotFile, SnapshotStore, Wal};
 use crate::engine::quorum::entry::Entry;
@@ -76,7 +77,8 @@ impl StoreBuilder<Types, LogStore, StateMachine, Guard> for Stores {
         let log = log_on(SimulatedDisk::new(7));
         let (driver, entries) = mpsc::channel(1);
         let driving = tokio::spawn(drive(entries));
-        let machine = StateMachine::new(driver, self.snapshots());
+        let snapshots = self.snapshots();
+        let machine = StateMachine::new(driver, snapshots.clone(), health_of(&snapshots));
         Ok((Guard(driving.abort_handle()), log, machine))
     }
 }
@@ -117,7 +119,11 @@ fn entry(term: u64, index: u64) -> RaftEntry {
 fn machine_on(snapshots: &SnapshotStore) -> StateMachine {
     let (driver, entries) = mpsc::channel(1);
     tokio::spawn(drive(entries));
-    StateMachine::new(driver, snapshots.clone())
+    StateMachine::new(driver, snapshots.clone(), health_of(snapshots))
+}
+
+pub(super) fn health_of(snapshots: &SnapshotStore) -> DataHealth {
+    DataHealth::new(snapshots.clone(), Arc::default())
 }
 
 /// Publishes a snapshot that ends with `last`.
