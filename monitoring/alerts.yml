@@ -1,5 +1,7 @@
 # Alert rules for lockd: load them by `rule_files` in prometheus.yml. docs/metrics.md explains the
-# metrics. The rules expect the job to be called `lockd`, and one job for each cluster.
+# metrics. The rules expect the job to be called `lockd`, and tell installations apart by the
+# labels `job` and `namespace`. So each aggregation and each match keeps `namespace`, which a single
+# installation need not have.
 groups:
   - name: lockd
     rules:
@@ -14,12 +16,21 @@ groups:
             pair its locks.
 
       # Without a target there is no `up`, and so no other alert: all pods are gone or pending.
+      # Only its past samples show that a namespace should have targets. They count for a day, so
+      # that the alert ends for an installation that was removed on purpose.
       - alert: LockdAbsent
-        expr: absent(up{job="lockd"})
+        expr: |
+          (
+            group by (job, namespace) (max_over_time(up{job="lockd"}[1d]))
+            unless on (job, namespace) up{job="lockd"}
+          )
+          or on (job) absent(up{job="lockd"})
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: Prometheus has no target in the job lockd
+          summary: >-
+            Prometheus has no target in the job lockd
+            {{- with $labels.namespace }} in the namespace {{ . }}{{ end }}
           description: >-
             Either no server exists, or Prometheus does not find them. Check the pods, and the name
             of the job.
@@ -30,11 +41,11 @@ groups:
       - alert: LockdNotWhole
         expr: |
           lockd_peer_in_sync == 0
-          or (lockd_in_sync == 0 unless on (job, instance) lockd_peer_in_sync == 0)
+          or (lockd_in_sync == 0 unless on (job, namespace, instance) lockd_peer_in_sync == 0)
           or label_replace(
             lockd_peer_reachable == 0
-            and on (job, instance) lockd_in_sync == 1
-            and on (job, peer) lockd_peer_in_sync == 1,
+            and on (job, namespace, instance) lockd_in_sync == 1
+            and on (job, namespace, peer) lockd_peer_in_sync == 1,
             "link", "missing", "", ""
           )
         for: 2m
@@ -48,7 +59,7 @@ groups:
             what is wrong.
 
       - alert: LockdTwoPrimaries
-        expr: sum by (job) (lockd_role{role="primary"}) > 1
+        expr: sum by (job, namespace) (lockd_role{role="primary"}) > 1
         for: 30s
         labels: { severity: critical }
         annotations:
@@ -70,8 +81,8 @@ groups:
 
       - alert: LockdNobodyLeads
         expr: |
-          count by (job) (lockd_answers or up{job="lockd"})
-          unless on (job) count by (job) (lockd_role{role=~"primary|leader"})
+          count by (job, namespace) (lockd_answers or up{job="lockd"})
+          unless on (job, namespace) count by (job, namespace) (lockd_role{role=~"primary|leader"})
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -111,7 +122,7 @@ groups:
 
       # Bursts of calls, and the quota of calls per second, fall between two scrapes of a gauge.
       - alert: LockdOverloaded
-        expr: sum by (instance) (rate(lockd_requests_total{result="overloaded"}[5m])) > 0
+        expr: sum by (namespace, instance) (rate(lockd_requests_total{result="overloaded"}[5m])) > 0
         for: 10m
         labels: { severity: warning }
         annotations:
@@ -119,7 +130,9 @@ groups:
           description: The error that clients get names the limit.
 
       - alert: LockdNearQuota
-        expr: max by (job, identity, resource) (lockd_identity_usage / lockd_identity_quota) > 0.8
+        expr: |
+          max by (job, namespace, identity, resource) (lockd_identity_usage / lockd_identity_quota)
+          > 0.8
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -128,7 +141,10 @@ groups:
 
       - alert: LockdSlowReplication
         expr: |
-          histogram_quantile(0.99, sum by (instance, le) (rate(lockd_replication_ack_seconds_bucket[5m]))) > 0.25
+          histogram_quantile(
+            0.99,
+            sum by (namespace, instance, le) (rate(lockd_replication_ack_seconds_bucket[5m]))
+          ) > 0.25
         for: 10m
         labels: { severity: warning }
         annotations:
@@ -137,7 +153,10 @@ groups:
 
       - alert: LockdSlowDisk
         expr: |
-          histogram_quantile(0.99, sum by (instance, le) (rate(lockd_log_write_seconds_bucket[5m]))) > 0.25
+          histogram_quantile(
+            0.99,
+            sum by (namespace, instance, le) (rate(lockd_log_write_seconds_bucket[5m]))
+          ) > 0.25
         for: 10m
         labels: { severity: warning }
         annotations:
@@ -167,23 +186,28 @@ groups:
           summary: "{{ $labels.instance }} could not read its snapshot"
           description: It writes a new one from memory. Check its disk. Its log names the file.
 
-      # Each clock is compared with the median of its job, so the clock of Prometheus cancels out.
-      # The median of two is half-way between them, so their difference counts twice.
+      # Each clock is compared with the median of its installation, so the clock of Prometheus
+      # cancels out. The median of two is half-way between them, so their difference counts twice.
       - alert: LockdClockSkew
         expr: |
           abs(
             lockd_clock_timestamp_seconds - timestamp(lockd_clock_timestamp_seconds)
-            - on (job) group_left ()
-            quantile by (job) (0.5, lockd_clock_timestamp_seconds - timestamp(lockd_clock_timestamp_seconds))
+            - on (job, namespace) group_left ()
+            quantile by (job, namespace) (
+              0.5, lockd_clock_timestamp_seconds - timestamp(lockd_clock_timestamp_seconds)
+            )
           )
-          * on (job) group_left () (1 + (count by (job) (lockd_clock_timestamp_seconds) == bool 2))
+          * on (job, namespace) group_left ()
+          (1 + (count by (job, namespace) (lockd_clock_timestamp_seconds) == bool 2))
           > 5
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "The clock of {{ $labels.instance }} is {{ $value | humanizeDuration }} from the others"
+          summary: >-
+            The clock of {{ $labels.instance }} is {{ $value | humanizeDuration }} from the others
           description: >-
-            Synchronize the clocks. The leader's clock dates the successes of jobs, and raises tokens.
+            Synchronize the clocks. The leader's clock dates the successes of jobs, and raises
+            tokens.
 
       - alert: LockdTimingTooTight
         expr: |
@@ -203,7 +227,9 @@ groups:
           description: Their locks were released. They have crashed, or are cut off.
 
       - alert: LockdPoliciesDiffer
-        expr: count by (job) (count by (job, digest) (lockd_access_policy_info)) > 1
+        expr: |
+          count by (job, namespace) (count by (job, namespace, digest) (lockd_access_policy_info))
+          > 1
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -211,7 +237,7 @@ groups:
           description: What a client may do depends on the server that it reaches. Give them one file.
 
       - alert: LockdDenials
-        expr: sum by (instance) (rate(lockd_denied_total[5m])) > 1
+        expr: sum by (namespace, instance) (rate(lockd_denied_total[5m])) > 1
         for: 10m
         labels: { severity: warning }
         annotations:

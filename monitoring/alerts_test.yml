@@ -214,3 +214,167 @@ tests:
           - { labels: '{instance="behind"}', value: 1 }
           - { labels: '{instance="e"}', value: 1 }
           - { labels: '{instance="f"}', value: 1 }
+
+  - name: the alerts of data and clocks say what is wrong
+    interval: 1m
+    input_series:
+      - { series: 'lockd_data_at_risk{instance="a"}', values: "0 0 1x70" }
+      - { series: 'lockd_snapshot_read_errors_total{instance="a"}', values: "0 0 1x70" }
+      - { series: 'lockd_clock_timestamp_seconds{instance="a"}', values: "90+60x70" }
+      - { series: 'lockd_clock_timestamp_seconds{instance="b"}', values: "0+60x70" }
+      - { series: 'lockd_clock_timestamp_seconds{instance="c"}', values: "0+60x70" }
+    alert_rule_test:
+      - { alertname: LockdDataAtRisk, eval_time: 1m, exp_alerts: [] }
+      - alertname: LockdDataAtRisk
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: a }
+            exp_annotations:
+              summary: The data of a would not survive a restart
+              description: >-
+                Its files are lost or damaged, and its memory may be the last copy. Run
+                `lockc backup` now, and restart no server. `lockc status` names the file.
+      - { alertname: LockdSnapshotDamaged, eval_time: 1m, exp_alerts: [] }
+      - alertname: LockdSnapshotDamaged
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations:
+              summary: a could not read its snapshot
+              description: It writes a new one from memory. Check its disk. Its log names the file.
+      - { alertname: LockdSnapshotDamaged, eval_time: 65m, exp_alerts: [] }
+      - { alertname: LockdClockSkew, eval_time: 4m, exp_alerts: [] }
+      - alertname: LockdClockSkew
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations:
+              summary: The clock of a is 1m 30s from the others
+              description: >-
+                Synchronize the clocks. The leader's clock dates the successes of jobs, and raises
+                tokens.
+
+  - name: two healthy installations are not compared with each other
+    interval: 1m
+    input_series:
+      - { series: 'up{job="lockd", namespace="prod", instance="a"}', values: "1x10" }
+      - { series: 'up{job="lockd", namespace="staging", instance="a"}', values: "1x10" }
+      - { series: 'lockd_role{job="lockd", namespace="prod", role="primary"}', values: "1x10" }
+      - { series: 'lockd_role{job="lockd", namespace="staging", role="primary"}', values: "1x10" }
+      - { series: 'lockd_access_policy_info{namespace="prod", digest="1"}', values: "1x10" }
+      - { series: 'lockd_access_policy_info{namespace="staging", digest="2"}', values: "1x10" }
+      - { series: 'lockd_clock_timestamp_seconds{namespace="prod"}', values: "0+60x10" }
+      - { series: 'lockd_clock_timestamp_seconds{namespace="staging"}', values: "30+60x10" }
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 10m, exp_samples: [] }
+
+  - name: production loses its leader while staging is healthy
+    interval: 1m
+    input_series:
+      - { series: 'up{job="lockd", namespace="prod", instance="a"}', values: "1x10" }
+      - { series: 'up{job="lockd", namespace="staging", instance="a"}', values: "1x10" }
+      - { series: 'lockd_role{job="lockd", namespace="prod", role="leader"}', values: "1 1 stale" }
+      - { series: 'lockd_role{job="lockd", namespace="staging", role="leader"}', values: "1x10" }
+    promql_expr_test:
+      - expr: 'count by (alertname, namespace) (ALERTS{alertstate="firing"})'
+        eval_time: 3m
+        exp_samples:
+          - { labels: '{alertname="LockdNobodyLeads", namespace="prod"}', value: 1 }
+
+  - name: an installation without a namespace loses its leader, and then its targets
+    interval: 1m
+    input_series:
+      - { series: 'up{job="lockd", instance="a"}', values: "1x4 stale" }
+      - { series: 'up{job="lockd", namespace="staging", instance="a"}', values: "1x10" }
+      - { series: 'lockd_role{job="lockd", role="leader"}', values: "1 1 stale" }
+      - { series: 'lockd_role{job="lockd", namespace="staging", role="leader"}', values: "1x10" }
+    promql_expr_test:
+      - expr: 'count by (alertname, namespace) (ALERTS{alertstate="firing"})'
+        eval_time: 3m
+        exp_samples: [{ labels: '{alertname="LockdNobodyLeads"}', value: 1 }]
+      - expr: 'count by (alertname, namespace) (ALERTS{alertstate="firing"})'
+        eval_time: 6m
+        exp_samples: [{ labels: '{alertname="LockdAbsent"}', value: 1 }]
+
+  - name: production loses all its pods while staging is healthy, and is remembered for a day
+    interval: 1m
+    input_series:
+      - { series: 'up{job="lockd", namespace="prod", instance="a"}', values: "1 1 stale" }
+      - { series: 'up{job="lockd", namespace="staging", instance="a"}', values: "1x1500" }
+      - { series: 'up{job="lockd", namespace="staging", instance="gone"}', values: "1 1 stale" }
+    alert_rule_test:
+      - { alertname: LockdAbsent, eval_time: 2m, exp_alerts: [] }
+      - alertname: LockdAbsent
+        eval_time: 3m
+        exp_alerts: &production_is_absent
+          - exp_labels: { severity: critical, job: lockd, namespace: prod }
+            exp_annotations:
+              summary: Prometheus has no target in the job lockd in the namespace prod
+              description: >-
+                Either no server exists, or Prometheus does not find them. Check the pods, and the
+                name of the job.
+      - { alertname: LockdAbsent, eval_time: 23h, exp_alerts: *production_is_absent }
+      - { alertname: LockdAbsent, eval_time: 24h5m, exp_alerts: [] }
+
+  - name: the only installation raises one alert for as long as it is absent
+    interval: 1m
+    input_series:
+      - { series: 'up{job="lockd", namespace="prod", instance="a"}', values: "1 1 stale" }
+    promql_expr_test:
+      - expr: 'count by (alertname, namespace) (ALERTS{alertstate="firing"})'
+        eval_time: 3m
+        exp_samples: [{ labels: '{alertname="LockdAbsent", namespace="prod"}', value: 1 }]
+      - expr: 'count by (alertname, namespace) (ALERTS{alertstate="firing"})'
+        eval_time: 24h5m
+        exp_samples: [{ labels: '{alertname="LockdAbsent"}', value: 1 }]
+
+  - name: the members of another namespace neither hide a fault nor add one
+    interval: 1m
+    input_series:
+      - { series: 'lockd_in_sync{namespace="prod", instance="a"}', values: "0x10" }
+      - { series: 'lockd_in_sync{namespace="staging", instance="b"}', values: "1x10" }
+      - { series: 'lockd_peer_in_sync{namespace="staging", instance="a", peer="3"}', values: "0x9" }
+      - { series: 'lockd_peer_in_sync{namespace="prod", instance="c", peer="3"}', values: "1x10" }
+      - series: 'lockd_peer_reachable{namespace="staging", instance="b", peer="3"}'
+        values: "0x10"
+    promql_expr_test:
+      - expr: 'count by (namespace, link) (ALERTS{alertname="LockdNotWhole", alertstate="firing"})'
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{namespace="prod"}', value: 1 }
+          - { labels: '{namespace="staging"}', value: 1 }
+
+  - name: the alerts that aggregate keep the namespace
+    interval: 1m
+    input_series:
+      - { series: 'up{job="lockd", namespace="prod"}', values: "1x20" }
+      - { series: 'lockd_role{job="lockd", namespace="prod", role="primary"}', values: "2x20" }
+      - { series: 'lockd_requests_total{namespace="prod", result="overloaded"}', values: "0+1x20" }
+      - { series: 'lockd_denied_total{namespace="prod"}', values: "0+120x20" }
+      - { series: 'lockd_identity_usage{namespace="prod"}', values: "9x20" }
+      - { series: 'lockd_identity_quota{namespace="prod"}', values: "10x20" }
+      - { series: 'lockd_access_policy_info{namespace="prod", digest="1"}', values: "1x20" }
+      - { series: 'lockd_access_policy_info{namespace="prod", digest="2"}', values: "1x20" }
+      - { series: 'lockd_log_write_seconds_bucket{namespace="prod", le="1"}', values: "0+1x20" }
+      - { series: 'lockd_log_write_seconds_bucket{namespace="prod", le="+Inf"}', values: "0+1x20" }
+      - series: 'lockd_replication_ack_seconds_bucket{namespace="prod", le="1"}'
+        values: "0+1x20"
+      - series: 'lockd_replication_ack_seconds_bucket{namespace="prod", le="+Inf"}'
+        values: "0+1x20"
+      - series: 'lockd_clock_timestamp_seconds{namespace="prod", instance="a"}'
+        values: "0+60x20"
+      - series: 'lockd_clock_timestamp_seconds{namespace="prod", instance="b"}'
+        values: "6+60x20"
+      - { series: 'lockd_clock_timestamp_seconds{namespace="staging"}', values: "3+60x20" }
+    promql_expr_test:
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing", namespace="prod"})'
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="LockdTwoPrimaries"}', value: 1 }
+          - { labels: '{alertname="LockdOverloaded"}', value: 1 }
+          - { labels: '{alertname="LockdDenials"}', value: 1 }
+          - { labels: '{alertname="LockdNearQuota"}', value: 1 }
+          - { labels: '{alertname="LockdPoliciesDiffer"}', value: 1 }
+          - { labels: '{alertname="LockdSlowDisk"}', value: 1 }
+          - { labels: '{alertname="LockdSlowReplication"}', value: 1 }
+          - { labels: '{alertname="LockdClockSkew"}', value: 2 }
