@@ -9,6 +9,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::Clerk;
 use super::call::clamp;
 use super::session::ClosingSessions;
+use super::shutdown::Phase;
 use crate::config::CLOSE_SESSION_TIMEOUT;
 
 impl Clerk {
@@ -32,18 +33,34 @@ impl Clerk {
     ///
     /// Safe: the clerk is closed in the background.
     pub async fn close(self) {
-        let limit = self.shared.timeout;
-        self.close_with_recordings(limit).await;
+        let recordings = self.shared.timeout;
+        self.close_within(CLOSE_SESSION_TIMEOUT, recordings).await;
     }
 
-    /// Like [`close`](Self::close), but waits for the recordings of jobs only up to `limit`.
+    /// Like [`close`](Self::close), but gives up the recordings of jobs at once.
+    #[cfg(feature = "internals")]
     #[doc(hidden)]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) async fn close_with_recordings(self, limit: Duration) {
-        let sessions = self.begin_closing();
+    pub async fn close_without_recordings(self) {
+        self.close_within(CLOSE_SESSION_TIMEOUT, Duration::ZERO)
+            .await;
+    }
+
+    /// Like [`close`](Self::close), but gives the release of abandoned tickets the time of a call.
+    #[cfg(feature = "internals")]
+    #[doc(hidden)]
+    pub async fn close_with_tickets(self) {
+        let call = clamp(self.shared.timeout);
+        self.close_within(call + CLOSE_SESSION_TIMEOUT, call).await;
+    }
+
+    /// Closes the clerk. Waits for its sessions and for its recordings, each up to its limit.
+    async fn close_within(self, for_sessions: Duration, for_recordings: Duration) {
+        self.shared.shutdown.advance_to(Phase::Closing);
+        let sessions = self.sessions.close();
         let runtime = Handle::try_current().unwrap_or_else(|_| self.shared.runtime.clone());
         let closing = runtime.spawn(async move {
-            join(self.shared.close_current(), self.wait_for(&sessions, limit)).await;
+            let waited = self.wait_for(&sessions, for_sessions, for_recordings);
+            join(self.shared.close_current(), waited).await;
             sessions.report_held();
             if sessions.are_renewed() {
                 tokio::spawn(async move {
@@ -60,27 +77,26 @@ impl Clerk {
         let _ = closing.await;
     }
 
-    pub(super) fn begin_closing(&self) -> ClosingSessions {
-        self.shared.close();
-        self.shared.closing.cancel();
-        self.sessions.close()
-    }
-
-    /// Waits until the `sessions` are closed. A recording extends the wait, up to its `limit`.
-    async fn wait_for(&self, sessions: &ClosingSessions, limit: Duration) {
-        let shared = &self.shared;
-        if limit.is_zero() {
-            shared.recordings_cancelled.cancel();
+    /// Waits until the `sessions` are closed. A recording extends the wait.
+    async fn wait_for(
+        &self,
+        sessions: &ClosingSessions,
+        for_sessions: Duration,
+        for_recordings: Duration,
+    ) {
+        let shutdown = &self.shared.shutdown;
+        if for_recordings.is_zero() {
+            shutdown.advance_to(Phase::Closed);
         }
-        let deadline = Instant::now() + clamp(limit);
-        let _ = timeout(CLOSE_SESSION_TIMEOUT, sessions.closed()).await;
-        if !shared.recordings.is_closed() {
+        let deadline = Instant::now() + clamp(for_recordings);
+        let _ = timeout(for_sessions, sessions.closed()).await;
+        if !shutdown.recordings.is_zero() {
             let recorded = async {
-                shared.recordings.closed().await;
+                shutdown.recordings.zero().await;
                 let _ = timeout(CLOSE_SESSION_TIMEOUT, sessions.closed()).await;
             };
             let _ = timeout_at(deadline, recorded).await;
         }
-        shared.recordings_cancelled.cancel();
+        shutdown.advance_to(Phase::Closed);
     }
 }

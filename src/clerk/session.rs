@@ -51,6 +51,7 @@ use super::call::server_list::ServerList;
 use super::call::{AskError, Call, CallPermit, NumberedCall, OpenSession, TimeLimit, typed};
 use super::error::{LossReason, ReleaseError};
 use super::shared::Shared;
+use super::shutdown::Count;
 use crate::config::WAITER_LEASE;
 use crate::service::{CallId, Request};
 use crate::types::{ClientId, Seq, SessionId};
@@ -89,10 +90,9 @@ struct LeasedSession {
     standby: Option<Handle>,
     /// Has a receiver for each party that needs the task to run more often than the lease does.
     urgent: watch::Sender<()>,
-    /// Has a receiver for each job that is recording its success. An expiry by the local clock
-    /// closes the session at the servers only after those jobs, because closing frees the jobs'
-    /// locks.
-    recordings: watch::Sender<()>,
+    /// Its jobs that are recording their success. An expiry by the local clock closes the session
+    /// at the servers only after those jobs, because closing frees the jobs' locks.
+    recordings: Count,
     /// Cancelled when its task has finished, or is gone with its runtime.
     task_ended: CancellationToken,
     /// Cancelled when the servers have been told of its end, or nobody tells them any more.

@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout_at};
 use super::{Kind, LeasedSession, Usage};
 use crate::clerk::error::{AttemptError, LossReason};
 use crate::clerk::events;
+use crate::clerk::shutdown::Phase;
 use crate::config::CALL_TIMEOUT;
 use crate::service::{Refusal, Request};
 
@@ -57,7 +58,8 @@ impl LeasedSession {
         }
         let all = self.acquisitions.all().into_iter();
         let (bare, in_use): (Vec<_>, Vec<_>) = all.partition(|it| it.close() == Usage::Bare);
-        if in_use.is_empty() && (!self.serves_recordings() || self.shared.recordings.is_closed()) {
+        let may_record = self.serves_recordings() && !self.shared.shutdown.recordings.is_zero();
+        if in_use.is_empty() && !may_record {
             self.lease.end(LossReason::Closed);
         } else {
             for acquisition in bare {
@@ -69,14 +71,14 @@ impl LeasedSession {
 
     /// Waits until the clerk is closed, and no work or recording needs the session.
     pub(super) async fn drained(&self) {
-        self.shared.closing.cancelled().await;
+        self.shared.shutdown.reached(Phase::Closing).await;
         for acquisition in self.acquisitions.all() {
             // This task may run before `close` has reached the lock, and no work may begin later.
             acquisition.close();
             acquisition.work_ended().await;
         }
         if self.serves_recordings() {
-            self.shared.recordings.closed().await;
+            self.shared.shutdown.recordings.zero().await;
         }
     }
 

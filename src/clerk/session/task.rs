@@ -36,7 +36,7 @@ pub(super) async fn renew_and_close(session: &Arc<LeasedSession>, servers: &Arc<
         close_within_a_lease(session, servers).await;
     } else {
         session.acquisitions.close();
-        session.recordings.closed().await;
+        session.recordings.zero().await;
         let limit = TimeLimit::new(CLOSE_SESSION_TIMEOUT);
         if is_given_up {
             let _ = session.close(servers, limit).await;
