@@ -57,12 +57,14 @@ static __thread int synced = -1;
 static __thread ino_t synced_inode;
 static __thread char synced_path[PATH_MAX];
 
-// A rename by a raw system call passes no library. It shows in the path of that file.
+// A rename by a raw system call passes no library. It shows in the path of that file, at the sync
+// of the directory.
 static void note_raw_rename(int next) {
     char link[32], path[PATH_MAX] = {0};
     struct stat file;
     snprintf(link, sizeof link, "/proc/self/fd/%d", synced);
-    if (fstat(synced, &file) == 0 && file.st_ino == synced_inode && file.st_nlink > 0 &&
+    if (fstat(next, &file) == 0 && S_ISDIR(file.st_mode) && fstat(synced, &file) == 0 &&
+        file.st_ino == synced_inode && file.st_nlink > 0 &&
         readlink(link, path, sizeof path - 1) > 0 && strcmp(path, synced_path) != 0) {
         note("rename-to", path);
     }

@@ -142,8 +142,8 @@ pub(crate) trait DiskFile: fmt::Debug + Send + Sync {
     /// Makes everything written so far durable.
     fn sync(&self) -> Result<(), DiskError>;
 
-    /// Which file this is; none if it has never had a name.
-    fn id(&self) -> Result<Option<FileId>, DiskError>;
+    /// Which file this is.
+    fn id(&self) -> Result<FileId, DiskError>;
 
     /// When it was last written, for people. A simulated disk does not know.
     fn modified(&self) -> Option<SystemTime> {

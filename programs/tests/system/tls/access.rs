@@ -318,7 +318,7 @@ async fn status_reports_that_the_access_policies_differ() {
 #[tokio::test]
 async fn a_policy_needs_tls_or_a_unix_socket() {
     let mut pair = Pair::new();
-    let (_, option) = write(&pair, "");
+    let (_, option) = write(&pair, "[[identity]]\nname = 'other'\nsan = ['other']");
     let (code, said) = pair.ends(0, &["--alone", &option]).await;
     assert_eq!(code, Some(2), "{said}");
     assert!(said.contains("--access needs --tls require"), "{said}");

@@ -28,7 +28,7 @@ async fn a_check_tells_whether_the_servers_accept_each_other() {
     let detour = pair.addresses[1].replace(HOSTS[1], "127.0.0.3");
     pair.start(1, &second, &["--listen", &detour]).await;
     let policy = pair.path().join("access.toml");
-    fs::write(&policy, "").expect("a file");
+    fs::write(&policy, "[[identity]]\nname = 'other'\nsan = ['other']").expect("a file");
     let detour_option = ["--peer-addr", &detour];
     let policy_option = ["--access", policy.to_str().expect("text")];
 

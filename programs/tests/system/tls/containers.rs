@@ -83,7 +83,8 @@ async fn server_certificates_can_have_the_name_of_a_service() {
 #[tokio::test]
 async fn a_full_server_with_a_policy_is_healthy_and_names_its_limit_and_who_fills_it() {
     let mut pair = Pair::new();
-    fs::write(pair.path().join("access.toml"), "").expect("a file");
+    let policy = "[[identity]]\nname = 'other'\nsan = ['other']";
+    fs::write(pair.path().join("access.toml"), policy).expect("a file");
     let own = pair.ca.server(HOSTS[0]);
     let options = ["--alone", "--access=access.toml", "--max-connections=2"];
     pair.start(0, &own, &options).await;

@@ -461,8 +461,8 @@ impl SimulatedFile {
 }
 
 impl DiskFile for SimulatedFile {
-    fn id(&self) -> Result<Option<FileId>, DiskError> {
-        Ok(Some(id_of(self.node)))
+    fn id(&self) -> Result<FileId, DiskError> {
+        Ok(id_of(self.node))
     }
 
     fn size(&self) -> Result<u64, DiskError> {

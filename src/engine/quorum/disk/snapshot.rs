@@ -131,6 +131,13 @@ impl SnapshotStore {
         let Some(temporary) = file.0.temporary.name().take() else {
             return Ok(());
         };
+        // A clean-up job may have deleted the temporary file. The old snapshot and the log are
+        // removed next, so the new one must not end with its descriptor.
+        if store.disk.find(&temporary)?.is_none() {
+            // In a moved directory the file is still there, and must not be truncated.
+            store.disk.remove(&temporary)?;
+            file.copy_to(&*store.disk.create(&temporary, 0)?)?;
+        }
         store.disk.rename(&temporary, &snapshot_name(file.at()))?;
         store.disk.sync()?;
         let replaced = store.state().current.replace(file.clone());
@@ -245,6 +252,17 @@ struct Contents {
 }
 
 impl SnapshotFile {
+    fn copy_to(&self, copy: &dyn DiskFile) -> Result<(), DiskError> {
+        const STEP: usize = 1 << 20;
+        let mut buffer = vec![0; STEP];
+        for offset in (0..self.0.bytes).step_by(STEP) {
+            buffer.truncate(usize::try_from(self.0.bytes - offset).unwrap_or(STEP));
+            self.0.file.read_at(&mut buffer, offset)?;
+            copy.write_at(&buffer, offset)?;
+        }
+        copy.sync()
+    }
+
     pub(super) fn open(disk: &Arc<dyn Disk>, name: &str) -> Result<Self, DiskError> {
         let file = disk.open(name)?;
         let mut chunks = Chunks::new(file.clone());

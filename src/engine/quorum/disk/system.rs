@@ -77,11 +77,12 @@ impl Disk for SystemDisk {
         } else {
             ("open", self.directory.create(name))
         };
-        match made {
-            Ok(file) => Ok(Arc::new(SystemFile { path, file })),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Arc::new(Deleted(path))),
-            Err(error) => Err(DiskError::io(action, &path)(error)),
-        }
+        let made = made.or_else(|error| match error.kind() {
+            ErrorKind::NotFound => in_memory(name),
+            _ => Err(error),
+        });
+        let file = made.map_err(DiskError::io(action, &path))?;
+        Ok(Arc::new(SystemFile { path, file }))
     }
 
     fn open(&self, name: &str) -> Result<Arc<dyn DiskFile>, DiskError> {
@@ -117,6 +118,18 @@ impl Disk for SystemDisk {
     fn path(&self) -> &Path {
         &self.path
     }
+}
+
+/// Stands in for a file in a deleted directory. A snapshot must stay readable there, so that the
+/// member can install it, and send it to the members that replace it.
+#[cfg(target_os = "linux")]
+fn in_memory(name: &str) -> io::Result<File> {
+    Ok(rustix::fs::memfd_create(name, rustix::fs::MemfdFlags::CLOEXEC)?.into())
+}
+
+#[cfg(not(target_os = "linux"))]
+fn in_memory(_: &str) -> io::Result<File> {
+    Err(ErrorKind::NotFound.into())
 }
 
 fn id_of(metadata: &Metadata) -> FileId {
@@ -160,10 +173,10 @@ impl DiskFile for SystemFile {
         synced.map_err(DiskError::io("sync", &self.path))
     }
 
-    fn id(&self) -> Result<Option<FileId>, DiskError> {
+    fn id(&self) -> Result<FileId, DiskError> {
         let metadata = self.file.metadata();
         let metadata = metadata.map_err(DiskError::io("read", &self.path))?;
-        Ok(Some(id_of(&metadata)))
+        Ok(id_of(&metadata))
     }
 
     fn modified(&self) -> Option<SystemTime> {
@@ -172,35 +185,5 @@ impl DiskFile for SystemFile {
 
     fn path(&self) -> &Path {
         &self.path
-    }
-}
-
-/// A file that was to be made in a deleted directory. It discards what is written.
-#[derive(Debug)]
-struct Deleted(PathBuf);
-
-impl DiskFile for Deleted {
-    fn size(&self) -> Result<u64, DiskError> {
-        Err(DiskError::io("read", &self.0)(ErrorKind::NotFound.into()))
-    }
-
-    fn read_at(&self, _: &mut [u8], _: u64) -> Result<(), DiskError> {
-        self.size().map(drop)
-    }
-
-    fn write_at(&self, _: &[u8], _: u64) -> Result<(), DiskError> {
-        Ok(())
-    }
-
-    fn sync(&self) -> Result<(), DiskError> {
-        Ok(())
-    }
-
-    fn id(&self) -> Result<Option<FileId>, DiskError> {
-        Ok(None)
-    }
-
-    fn path(&self) -> &Path {
-        &self.0
     }
 }

@@ -70,14 +70,6 @@ impl Segment {
         }
     }
 
-    /// The segments from the number `oldest` up to this one.
-    fn segments_from(&self, oldest: u64) -> Segments {
-        Segments {
-            numbers: oldest..=self.number,
-            open: self.file.clone(),
-        }
-    }
-
     /// Whether a frame and a mark behind it fit.
     const fn has_room(&self, frame: usize) -> bool {
         frame::align(self.end + frame as u64) + HEADER_BYTES as u64 <= self.bytes
@@ -132,11 +124,13 @@ impl Wal {
         if log.recovered.purged > snapshot {
             return Err(disk.missing("snapshot"));
         }
+        let mut needed = Segments::default();
+        needed.follow(log.oldest, log.current.number, &*log.current.file)?;
         let mut wal = Self {
             disk,
             id,
             segment_bytes,
-            needed: Arc::new(Mutex::new(log.current.segments_from(log.oldest))),
+            needed: Arc::new(Mutex::new(needed)),
             closed: log.closed,
             current: log.current,
             oldest: log.oldest,
@@ -269,7 +263,7 @@ impl Wal {
         } else {
             self.write_new_segment(summary.purged)?;
         }
-        *locked(&self.needed) = self.current.segments_from(self.oldest);
+        locked(&self.needed).follow(self.oldest, self.current.number, &*self.current.file)?;
         self.summary = summary;
         Ok(())
     }

@@ -29,21 +29,22 @@ const RULES: [(&str, &str); 5] = [
     (
         "LockdNotWhole",
         "| lockd_peer_in_sync == 0 \
-         or (lockd_in_sync == 0 unless on (job, instance) lockd_peer_in_sync == 0) \
+         or (lockd_in_sync == 0 unless on (job, namespace, instance) lockd_peer_in_sync == 0) \
          or label_replace( \
          lockd_peer_reachable == 0 \
-         and on (job, instance) lockd_in_sync == 1 \
-         and on (job, peer) lockd_peer_in_sync == 1, \
+         and on (job, namespace, instance) lockd_in_sync == 1 \
+         and on (job, namespace, peer) lockd_peer_in_sync == 1, \
          \"link\", \"missing\", \"\", \"\" )",
     ),
     (
         "LockdTwoPrimaries",
-        r#"sum by (job) (lockd_role{role="primary"}) > 1"#,
+        r#"sum by (job, namespace) (lockd_role{role="primary"}) > 1"#,
     ),
     (
         "LockdNobodyLeads",
-        "| count by (job) (lockd_answers or up{job=\"lockd\"}) \
-         unless on (job) count by (job) (lockd_role{role=~\"primary|leader\"})",
+        "| count by (job, namespace) (lockd_answers or up{job=\"lockd\"}) \
+         unless on (job, namespace) \
+         count by (job, namespace) (lockd_role{role=~\"primary|leader\"})",
     ),
     ("LockdDiskStalled", "lockd_disk_stalled == 1"),
 ];

@@ -295,6 +295,23 @@ rows! {
         },
         async |site| site.replace(Follower).await, MEMBERS_LOGGED;
 
+    a_data_directory_is_deleted: "a running member's files are deleted or moved", Cluster,
+        async |site| fs::remove_dir_all(site.data(Follower)).expect("it is removed"),
+        Told {
+            whole: false,
+            verdict: "the data of a member would not survive a restart",
+            details: &["was deleted"],
+            logs: &[(Follower, "ERROR*run `lockc backup` now")],
+            ..WHOLE
+        },
+        async |site| {
+            site.remove(Follower).await;
+            site.kill(Follower);
+            site.restart(Follower).await;
+            site.add(Follower).await;
+        },
+        MEMBERS_LOGGED;
+
     a_data_directory_is_open_to_others:
         "a data directory belongs to another server, is of another version, or is world-writable",
         Cluster,

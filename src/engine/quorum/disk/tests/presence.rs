@@ -99,6 +99,7 @@ fn a_copy_in_place_of_the_directory_is_a_loss_and_the_moved_one_stays_complete()
 }
 
 #[test]
+#[cfg(target_os = "linux")]
 fn no_write_fails_once_the_files_or_their_directory_are_deleted() {
     for keeps_directory in [true, false] {
         let parent = tempfile::tempdir().unwrap();
@@ -112,7 +113,48 @@ fn no_write_fails_once_the_files_or_their_directory_are_deleted() {
         running.compact();
         running.compact();
         running.needed.check().unwrap_err();
+        running.snapshots.current().unwrap().verify().unwrap();
     }
+}
+
+#[test]
+fn a_copy_in_place_of_the_open_segment_is_a_loss_until_that_is_purged() {
+    let parent = tempfile::tempdir().unwrap();
+    let path = parent.path().join("data");
+    let mut running = Running::start(&path);
+    let segments = running
+        .names()
+        .into_iter()
+        .filter(|it| it.starts_with("log-"));
+    let open = path.join(segments.max().unwrap());
+    let copy = parent.path().join("copy");
+    fs::copy(&open, &copy).unwrap();
+    fs::rename(&copy, &open).unwrap();
+    running.append();
+    running.append();
+    running.needed.check().unwrap_err();
+    running.compact();
+    running.needed.check().unwrap();
+    assert!(DataDir::check(&path).unwrap().is_some());
+}
+
+#[test]
+fn a_snapshot_whose_temporary_file_is_deleted_is_published_whole() {
+    let parent = tempfile::tempdir().unwrap();
+    let path = parent.path().join("data");
+    let mut running = Running::start(&path);
+    let at = running.append();
+    let mut writer = running.snapshots.begin(at, b"header").unwrap();
+    writer.push(&vec![7; 3 << 19]).unwrap();
+    let mut names = running.names().into_iter();
+    fs::remove_file(path.join(names.find(|it| it.starts_with("snapshot.new")).unwrap())).unwrap();
+    running
+        .snapshots
+        .publish(&writer.finish().unwrap())
+        .unwrap();
+    running.needed.check().unwrap();
+    let reopened = SnapshotStore::open(running.dir.disk()).unwrap();
+    reopened.current().unwrap().verify().unwrap();
 }
 
 #[test]
