@@ -108,9 +108,41 @@ def test_close_keeps_a_lock_only_while_a_block_runs_under_it(
         client.close()
         seen = [rival.show(f"{name}/{it}").locked for it in ("ended", "running", "refilled")]
     assert seen == [False, True, True]
-    with pytest.raises(LockLost):
-        running.release()
     assert not rival.lock_all([f"{name}/running", f"{name}/refilled"]).locked()
+    with pytest.raises(LockLost, match="closed"):
+        running.release()
+
+
+@one_engine
+def test_an_async_rlock_ends_with_its_last_block_after_close(
+    aclient: lockservice.asyncio.Client, rival: Client, name: str
+) -> None:
+    async def main() -> None:
+        lock = aclient.rlock(name)
+        await lock.acquire()
+        with pytest.raises(LockLost, match="closed"):
+            async with lock:
+                await aclient.close()
+        assert not rival.show(name).locked
+        with pytest.raises(LockLost, match="closed"):
+            await lock.release()
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("way", ["lock", "rlock", "lock_all", "once"])
+def test_a_loss_after_close_outranks_closed(own_servers: Servers, name: str, way: str) -> None:
+    client = Client(lease=3)
+    with pytest.raises(LockLost, match="lease expired"), block_of(client, way, name) as held:
+        client.close()
+        own_servers.send(signal.SIGSTOP)
+        wait_until(lambda: "closed" not in loss_of(held))
+
+
+def loss_of(held: lockservice.Held) -> str:
+    with pytest.raises(LockLost) as raised:
+        held.check()
+    return str(raised.value).replace(held.name, "")
 
 
 @one_engine

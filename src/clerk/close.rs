@@ -89,11 +89,15 @@ impl Clerk {
             shutdown.advance_to(Phase::Closed);
         }
         let deadline = Instant::now() + clamp(for_recordings);
-        let _ = timeout(for_sessions, sessions.closed()).await;
+        let closed = async || {
+            sessions.closed().await;
+            shutdown.expired.zero().await;
+        };
+        let _ = timeout(for_sessions, closed()).await;
         if !shutdown.recordings.is_zero() {
             let recorded = async {
                 shutdown.recordings.zero().await;
-                let _ = timeout(CLOSE_SESSION_TIMEOUT, sessions.closed()).await;
+                let _ = timeout(CLOSE_SESSION_TIMEOUT, closed()).await;
             };
             let _ = timeout_at(deadline, recorded).await;
         }

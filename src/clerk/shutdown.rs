@@ -22,6 +22,8 @@ pub(super) struct Shutdown {
     phase: Watched<Phase>,
     /// The jobs that are recording their success.
     pub(super) recordings: Count,
+    /// The sessions that have expired by the local clock, and that the servers may still have.
+    pub(super) expired: Count,
 }
 
 impl Default for Shutdown {
@@ -29,6 +31,7 @@ impl Default for Shutdown {
         Self {
             phase: Watched::new(Phase::Open),
             recordings: Count::default(),
+            expired: Count::default(),
         }
     }
 }

@@ -26,6 +26,7 @@ crate::shapes! {
     a_static_clerk_frees_the_lock_of_a_dropped_task_after_a_lease,
     a_blocking_task_that_owns_its_guard_outlasts_main_and_its_lease,
     blocking_work_outlasts_main_and_its_lease_and_then_releases,
+    blocking_work_that_outlasts_close_and_main_releases_however_it_ends,
     a_blocking_job_that_outlasts_main_is_recorded_after_a_short_outage,
     a_blocking_job_whose_success_no_server_can_record_lets_the_process_exit,
     a_blocking_guard_in_a_blocking_task_is_released_after_main,
@@ -161,6 +162,36 @@ fn blocking_work_outlasts_main_and_its_lease_and_then_releases(program: &Program
             has_begun.await.expect("it begins");
         }
     });
+}
+
+/// The servers are distant, so a release that nobody waits for is lost with the process.
+fn blocking_work_that_outlasts_close_and_main_releases_however_it_ends(program: &Program) {
+    let servers = Runtime::new().expect("a runtime");
+    let distant = servers.block_on(Distant::from(&program.servers));
+    for way in ["lock", "success", "failure", "panic"] {
+        let name = program.lock(way);
+        program.runtime().block_on(async {
+            let clerk = distant.builder().connect().await.expect("a server answers");
+            let (begun, has_begun) = channel();
+            let (program, lock) = (program.clone(), name.clone());
+            let work = move || {
+                begun.send(()).expect("main waits");
+                program.work_under(&lock, 2 * A_WHILE);
+                assert_ne!(way, "panic", "as planned");
+                (way == "success").then_some(()).ok_or(())
+            };
+            if way == "lock" {
+                tokio::spawn(clerk.request(&name).with_guard_blocking(|_| work()));
+            } else {
+                let job = clerk.once(&name, "key").remember_forever();
+                tokio::spawn(job.with_guard_blocking(|_| work()));
+            }
+            has_begun.await.expect("it begins");
+            clerk.close().await;
+        });
+        let shown = program.rival(async |rival| rival.show(&name).await);
+        assert!(!shown.expect("an answer").is_held(), "{way}");
+    }
 }
 
 /// Runs a `main` that returns as soon as its blocking job has cut the `uplink`.

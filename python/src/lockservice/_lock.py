@@ -226,7 +226,11 @@ class BaseLock(Generic[H]):
         return self._holds.remove(hold)
 
     def _is_needed(self, held: H) -> bool:
-        return self._is_reentrant and any(it.held is held for it in self._all())
+        """Whether another hold keeps the grant. After `close`, only a block does."""
+        is_open = not self._connection.is_closed
+        return self._is_reentrant and any(
+            it.held is held and (is_open or it.entry) for it in self._all()
+        )
 
     def _take(self, owner: object, failed: Attempt | None) -> Hold[H]:
         """Ends the hold that `release` releases. The caller's last attempt may have `failed`."""
@@ -263,6 +267,8 @@ class BaseLock(Generic[H]):
         if self._is_needed(hold.held):
             hold.held.check()
             return None
+        if self._is_reentrant and self._connection.is_closed and hold.held._was_lost is not None:
+            raise LockLost(f"{self._name!r}: the client is closed, and the lock has ended")
         return hold.held
 
     def _abandon(self, hold: Hold[H]) -> None:

@@ -5,26 +5,27 @@
 //!
 //! **A session that has expired by the local clock** may live on at the servers, as time without a
 //! leader does not count there. Its locks would then block their queues for another lease, even for
-//! the clerk's own next request. So it is closed when the clerk next reaches a server.
+//! the clerk's own next request. So it is closed when the clerk next reaches a server, or is
+//! closed itself.
 
 use std::sync::Arc;
 
 use tokio::time::{Instant, timeout_at};
 
 use super::{Kind, LeasedSession, Usage};
+use crate::clerk::call::TimeLimit;
 use crate::clerk::error::{AttemptError, LossReason};
 use crate::clerk::events;
 use crate::clerk::shutdown::Phase;
-use crate::config::CALL_TIMEOUT;
+use crate::config::{CALL_TIMEOUT, CLOSE_SESSION_TIMEOUT};
 use crate::service::{Refusal, Request};
 
-/// The sessions that were alive when their clerk was closed.
+/// The sessions that a clerk had when it was closed.
 #[derive(Debug)]
 pub(in crate::clerk) struct ClosingSessions(Vec<Arc<LeasedSession>>);
 
 impl ClosingSessions {
     pub(super) fn begin(sessions: impl Iterator<Item = Arc<LeasedSession>>) -> Self {
-        let sessions = sessions.filter(|it| it.lease.loss() != Some(LossReason::Expired));
         Self(sessions.inspect(|it| it.begin_closing()).collect())
     }
 
@@ -63,7 +64,7 @@ impl LeasedSession {
             self.lease.end(LossReason::Closed);
         } else {
             for acquisition in bare {
-                acquisition.report_loss(LossReason::Closed);
+                acquisition.lose(LossReason::Closed);
                 self.acquisitions.release(acquisition.acquired);
             }
         }
@@ -91,10 +92,30 @@ impl LeasedSession {
         self.acquisitions.all().iter().any(|it| it.has_work())
     }
 
+    /// Closes an expired session in the background. A clerk that is closed first tries once more,
+    /// unless work still runs under the session.
+    pub(super) fn close_later(self: &Arc<Self>) {
+        let session = self.clone();
+        let counted = self.shared.shutdown.expired.token();
+        self.background().spawn(async move {
+            let _counted = counted;
+            let shared = &session.shared;
+            tokio::select! {
+                biased;
+                () = shared.closed() => {}
+                () = session.close_when_reached() => return,
+            }
+            if shared.shutdown.has_reached(Phase::Closing) && !session.has_work() {
+                let limit = TimeLimit::new(CLOSE_SESSION_TIMEOUT);
+                let _ = session.close(&shared.servers, limit).await;
+            }
+        });
+    }
+
     /// Closes an expired session on a connection that the clerk has anyway. It waits for bare
     /// guards too: the servers may have granted the session a new lease, which still protects their
     /// work.
-    pub(super) async fn close_when_reached(self: Arc<Self>) {
+    async fn close_when_reached(&self) {
         for acquisition in self.acquisitions.all() {
             acquisition.guard_ended().await;
         }

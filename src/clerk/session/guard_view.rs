@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use tokio::time::Instant;
+
 use super::acquisition::Acquisition;
 use super::{GuardState, LeasedSession};
 use crate::clerk::error::LossReason;
@@ -42,10 +44,12 @@ impl GuardView {
     ///
     /// Safe.
     pub(in crate::clerk) async fn lost(&self) -> Option<LossReason> {
+        let lease = &self.session.lease;
         tokio::select! {
             biased;
-            reason = self.acquisition.lost_or_over() => reason,
-            reason = self.session.lease.lost() => Some(reason),
-        }
+            reason = self.acquisition.lost_or_over() => reason?,
+            reason = lease.lost() => reason,
+        };
+        self.acquisition.loss_under(lease, Instant::now())
     }
 }

@@ -44,15 +44,7 @@ pub(super) async fn renew_and_close(session: &Arc<LeasedSession>, servers: &Arc<
         // The session of a resumed ticket stays open, because another bearer may have taken over.
         let is_expired = reason == LossReason::Expired && session.kind != Kind::Resumed;
         if is_expired && (session.has_work() || session.close(servers, limit).await.is_err()) {
-            let shared = session.shared.clone();
-            let closing = session.clone().close_when_reached();
-            session.background().spawn(async move {
-                tokio::select! {
-                    biased;
-                    () = shared.closed() => {}
-                    () = closing => {}
-                }
-            });
+            session.close_later();
         }
     }
     session.note_closed();

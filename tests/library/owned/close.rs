@@ -321,3 +321,112 @@ async fn a_guard_that_is_lost_does_not_call_its_closure() {
         );
     }
 }
+
+/// The result must tell work that has kept its lock from work that a rival may have overlapped.
+#[tokio::test(start_paused = true)]
+async fn a_loss_after_close_outranks_closed() {
+    for engine in Engine::BOTH {
+        let replicas = engine.simulate().await;
+        let lease = 3 * SECOND;
+        let (clerk, uplink) = replicas.clerk_with_uplink(lease).await;
+        let bare = clerk.acquire("bare").await.expect("granted");
+        let guard = clerk.acquire("guard").await.expect("granted");
+        let watcher = guard.watcher();
+        let all = clerk.acquire_all(["all"]).await.expect("granted");
+        let mutex = clerk.mutex("mutex").expect("a name").lock().await;
+        let once = job(&clerk, "job").begin().await.expect("an answer");
+        let mut work = pin!(futures::future::join4(
+            guard.with_guard(async |_| pending::<()>().await),
+            all.with_guards(async |_| pending::<()>().await),
+            (mutex.expect("granted")).with_guard(async |_| pending::<()>().await),
+            (once.due().expect("due")).with_guard(async |_| pending::<Result<(), ()>>().await),
+        ));
+        assert!(poll!(&mut work).is_pending());
+        clerk.close().await;
+        assert_eq!(watcher.lost().await, Some(LossReason::Closed));
+        uplink.cut();
+        sleep(lease).await;
+        assert_eq!(watcher.lost().await, Some(LossReason::Expired));
+        let lost = Err(WithLockError::Lost(LossReason::Expired));
+        let of_job = Err(OnceError::Lost(LossReason::Expired));
+        assert_eq!(work.await, (lost.clone(), lost.clone(), lost, of_job));
+        assert_eq!(bare.lost().await, LossReason::Closed);
+    }
+}
+
+#[tokio::test]
+async fn a_break_of_one_of_several_locks_outranks_closed() {
+    for engine in Engine::BOTH {
+        let replicas = engine.start().await;
+        let clerk = replicas.clerk(LONG).await;
+        let rival = replicas.clerk(LONG).await;
+        let (work, has_begun, stop) = Work::new();
+        let (tell, told) = oneshot::channel();
+        let running = clerk.request_all(["a", "b"]).with_guards_blocking(|all| {
+            let second = (all[1].token(), all[1].watcher());
+            tell.send(second).expect("the test waits");
+            work.run();
+        });
+        let running = tokio::spawn(running);
+        has_begun.await.expect("it begins");
+        let (token, watcher) = told.await.expect("it was sent");
+        clerk.close().await;
+        let broken = rival.break_lock("b", token, "a test").await;
+        let _outcome = broken.expect("an answer");
+        let has_learned = async || watcher.lost().await == Some(LossReason::Broken);
+        wait_within("the holder learns of the break", LONG, has_learned).await;
+        drop(stop);
+        let ended = running.await.expect("no panic");
+        assert_eq!(ended, Err(WithLockError::Lost(LossReason::Broken)));
+    }
+}
+
+/// Time without a leader does not count at the servers, so they would keep the locks for a lease.
+#[tokio::test(start_paused = true)]
+async fn close_frees_the_locks_of_a_session_that_has_expired_in_an_outage() {
+    let lease = 30 * SECOND;
+    for engine in Engine::BOTH {
+        let mut replicas = engine.simulate().await;
+        let (clerk, uplink) = replicas.clerk_with_uplink(lease).await;
+        let guard = clerk.acquire("x").await.expect("granted");
+        uplink.cut();
+        replicas.stop_all();
+        assert_eq!(guard.lost().await, LossReason::Expired);
+        sleep(2 * SECOND).await;
+        for server in replicas.servers().clone().ids() {
+            replicas.wake(server);
+        }
+        let rival = replicas.clerk(LONG).await;
+        assert!(is_held(&rival, "x").await);
+        uplink.mend();
+        clerk.close().await;
+        assert!(!is_held(&rival, "x").await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn close_tries_an_expired_session_for_a_second_and_not_under_work() {
+    let lease = 30 * SECOND;
+    for engine in Engine::BOTH {
+        let mut replicas = engine.simulate().await;
+        let (cut_off, _uplink) = replicas.clerk_with_uplink(lease).await;
+        let (working, uplink) = replicas.clerk_with_uplink(lease).await;
+        let _bare = cut_off.acquire("bare").await.expect("granted");
+        let guard = working.acquire("x").await.expect("granted");
+        let mut work = pin!(guard.with_guard(async |_| pending::<()>().await));
+        assert!(poll!(&mut work).is_pending());
+        uplink.cut();
+        replicas.stop_all();
+        sleep(lease + 2 * SECOND).await;
+        let begun = Instant::now();
+        cut_off.close().await;
+        assert_took(begun.elapsed(), SECOND, CALLS);
+        for server in replicas.servers().clone().ids() {
+            replicas.wake(server);
+        }
+        let rival = replicas.clerk(LONG).await;
+        uplink.mend();
+        working.close().await;
+        assert!(is_held(&rival, "x").await);
+    }
+}

@@ -3,6 +3,7 @@
 use std::ops::Deref;
 use std::pin::pin;
 
+use futures::FutureExt as _;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
@@ -153,7 +154,8 @@ impl OnceGuard {
             tokio::select! {
                 biased;
                 result = &mut finished => return result,
-                _ = view.lease_lost() => drop(blocks),
+                // A session that `close` has ended still has its lock, until the release.
+                true = view.lease_lost().map(|it| it != LossReason::Closed) => drop(blocks),
             }
             finished.await
         });
