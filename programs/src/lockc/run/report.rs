@@ -1,5 +1,8 @@
 //! What `lockc run` says about a job that runs once.
 
+use rustix::process::Signal;
+use signal_hook::low_level::signal_name;
+
 use super::occurrence::Occurrence;
 use super::options::RunOptions;
 use crate::exit::complain;
@@ -29,6 +32,14 @@ pub(super) fn recorded(options: &RunOptions, lifetime: Lifetime) {
     let time = how_long(lifetime);
     let message = format!("{name} has succeeded, which is remembered {time}");
     say(options, &message);
+}
+
+/// Reports, even with `--quiet`, that an exit code of 0 does not count.
+pub(super) fn stopped(options: &RunOptions, signal: Signal) {
+    let name = options.name.as_str();
+    let signal = signal_name(signal.as_raw()).unwrap_or("a signal");
+    let message = format!("{name} was stopped by {signal}, so it is not recorded, and stays due");
+    complain("lockc", &message);
 }
 
 /// Warns, even with `--quiet`, of a key with a `$(` that no shell has expanded. Such a key would be

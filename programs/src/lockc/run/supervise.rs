@@ -37,6 +37,10 @@ use lockservice::clerk::{LockGuard, LossReason};
 /// time after SIGTERM.
 const AMBIGUOUS: [Signal; 3] = [Signal::HUP, Signal::INT, Signal::QUIT];
 
+/// The signals after which a command may have left work undone, however late it exits: even one
+/// that only cancels a query at SIGINT has skipped that.
+const STOPPING: [Signal; 2] = [Signal::TERM, Signal::INT];
+
 /// The signals that reach the whole group even with `--single-child`. The lock of a suspended run
 /// is not renewed, so none of its processes may work on.
 const JOB_CONTROL: [Signal; 2] = [Signal::TSTP, Signal::CONT];
@@ -55,6 +59,8 @@ pub(super) struct Ended {
     pub(super) exit: Exit,
     /// Why the command was ended early, if it was.
     pub(super) cut_short: Option<Cut>,
+    /// The forwarded signal that has asked the command to end, if one has.
+    pub(super) stopped_by: Option<Signal>,
     /// The processes that outlived the command, and were terminated.
     pub(super) terminated: Option<Terminated>,
     /// The processes that outlasted the grace period.
@@ -112,7 +118,8 @@ pub(super) async fn supervise(
         terminated: None,
         killed: Vec::new(),
         has_forwarded_term: false,
-        forwarded_ambiguous_at: None,
+        forwarded_ambiguous: None,
+        stopped_by: None,
         has_forwarded_stop: false,
         cut_short: None,
         kill_at: None,
@@ -133,8 +140,9 @@ pub(super) async fn supervise(
             biased;
             why = lock.lost(), if watch.cut_short.is_none() => watch.handle_loss(why),
             report = next_report(&mut watch.watchdog) => watch.handle_report(report).await,
-            _ = children.recv() => watch.check_children()?,
+            // A signal that arrives together with the command's end may be the cause of that.
             signal = watch.signals.next() => watch.forward_signal(signal),
+            _ = children.recv() => watch.check_children()?,
             () = sleep_until(next) => watch.enforce(),
         }
     }
@@ -167,8 +175,10 @@ struct Supervisor<'a> {
     killed: Vec<(Pid, Process)>,
     /// Whether this process has got SIGTERM, and so the command has too.
     has_forwarded_term: bool,
-    /// When one of the signals [`AMBIGUOUS`] was last forwarded to the command.
-    forwarded_ambiguous_at: Option<Instant>,
+    /// Which of the signals [`AMBIGUOUS`] was last forwarded to the command, and when.
+    forwarded_ambiguous: Option<(Signal, Instant)>,
+    /// The forwarded signal that has asked the command to end. It is final at the command's exit.
+    stopped_by: Option<Signal>,
     /// Whether SIGTSTP, which a terminal sends at Ctrl-Z, was forwarded to the command.
     has_forwarded_stop: bool,
     cut_short: Option<Cut>,
@@ -200,6 +210,7 @@ impl Supervisor<'_> {
             exit,
             killed,
             cut_short: self.cut_short.take(),
+            stopped_by: self.stopped_by,
             terminated: self.terminated.take(),
             left: LeftBehind::find(),
         })
@@ -396,13 +407,14 @@ impl Supervisor<'_> {
     fn has_ended(&mut self, status: WaitStatus) {
         let had_terminal = self.terminal.as_mut().is_some_and(Terminal::take_back);
         self.exit = Some(exit(status, had_terminal));
+        let has_failed = status.exit_status() != Some(0);
+        let is_cause = |(_, at): &(Signal, Instant)| has_failed || at.elapsed() <= self.terms.grace;
+        let cause = self.forwarded_ambiguous.filter(is_cause);
+        self.stopped_by = self.stopped_by.or(cause.map(|(signal, _)| signal));
         if self.kill_at.is_some() {
             return;
         }
-        let has_failed = status.exit_status() != Some(0);
-        let is_cause = |at: Instant| has_failed || at.elapsed() <= self.terms.grace;
-        let was_asked =
-            self.has_forwarded_term || self.forwarded_ambiguous_at.is_some_and(is_cause);
+        let was_asked = self.has_forwarded_term || cause.is_some();
         if was_asked || status.signaled() {
             self.job.extend(Reach::AllGroups);
             self.job.find_groups();
@@ -450,12 +462,15 @@ impl Supervisor<'_> {
     }
 
     fn forward_signal(&mut self, signal: Signal) {
+        if STOPPING.contains(&signal) && self.exit.is_none() {
+            self.stopped_by.get_or_insert(signal);
+        }
         if signal == Signal::TERM && !mem::replace(&mut self.has_forwarded_term, true) {
             return self.forward_first_term();
         }
         self.has_forwarded_stop |= signal == Signal::TSTP;
         if AMBIGUOUS.contains(&signal) {
-            self.forwarded_ambiguous_at = Some(Instant::now());
+            self.forwarded_ambiguous = Some((signal, Instant::now()));
         }
         if self.terms.is_single_child && self.exit.is_none() && !JOB_CONTROL.contains(&signal) {
             self.group.send_to_leader(signal);

@@ -10,6 +10,8 @@ mod records;
 mod remember;
 mod schedulers;
 mod schedules;
+#[cfg(target_os = "linux")]
+mod stopped;
 mod tickets;
 
 use std::fs;
