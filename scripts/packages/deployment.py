@@ -14,6 +14,7 @@ from collections.abc import Callable
 from typing import Any
 
 from machines import Machine, boot, wait_until
+from testbed import ROOT
 from walkthrough import READER, Block, follow, sections, type_in
 
 LEASE_SECONDS = 10  # the default of `lockc run`
@@ -145,7 +146,24 @@ class Deployment:
         self.expect_takeover(worker, "expired")
         self.follow(blocks[1:])
 
+    def set_admin(self, address: str) -> None:
+        self.leader()
+        edit = f"sed -i 's|^admin = .*|admin = \"{address}\"|' /etc/lockd/lockd.toml"
+        self.servers[0].run(f"{edit}\nsystemctl restart lockd")
+        self.leader()
+
+    def open_tunnel(self) -> None:
+        page = (ROOT / "docs/deploy.md").read_text()
+        [socket] = re.findall(r'`"(unix:.*?)"`', page)
+        [ssh] = re.findall(r"`(ssh -L .*?)`", page)
+        self.set_admin(socket)
+        self.workstation.run(f"{ssh} -f sleep 10 </dev/null &>/dev/null", READER)
+        locks = self.workstation.run("curl -sSf http://127.0.0.1:5180/api/v1/locks", READER)
+        assert "jobs/worker" in locks, locks
+        self.set_admin("0.0.0.0:5180")
+
     def open_page(self, blocks: list[Block]) -> None:
+        self.open_tunnel()
         # The policy stands for the click that chooses the certificate.
         choice = json.dumps({"pattern": STATUS_PAGE.rstrip("/"), "filter": {}})
         policy = json.dumps({"AutoSelectCertificateForUrls": [choice]})

@@ -29,7 +29,8 @@ pub(super) struct AdminOptions {
     ///
     /// For example 127.0.0.1:5180, or unix:PATH. A non-loopback address requires TLS, and an
     /// administrator's client certificate for all but /livez and /readyz. For /metrics,
-    /// `metrics = true` in the access policy suffices.
+    /// `metrics = true` in the access policy suffices. Under an access policy, loopback needs that
+    /// certificate too, except for /livez, /readyz, /whole and /metrics.
     #[arg(
         long = "admin",
         value_name = "ADDR",
@@ -54,10 +55,10 @@ pub(super) fn start(
     let client = network(tls);
     let server = network(lenient.as_ref());
     let site = move |address: &Addr| {
+        let is_tcp = matches!(address, Addr::Tcp(_));
         let admission = match check_local_admin(address) {
-            Ok(()) => Admission::Local {
-                is_named: matches!(address, Addr::Tcp(_)),
-            },
+            Ok(()) if is_tcp && trust.access.is_some() => Admission::Loopback(trust),
+            Ok(()) => Admission::Local { is_named: is_tcp },
             Err(_) if trust.tls.is_some() => Admission::Administrators(trust),
             Err(error) => return Err(error),
         };

@@ -111,3 +111,37 @@ async fn a_load_balancer_without_a_certificate_gets_the_health_checks_and_nothin
         }
     }
 }
+
+#[tokio::test]
+async fn under_a_policy_a_local_user_without_a_certificate_reads_no_names() {
+    let mut pair = Pair::new();
+    let port = Reserved::tcp().expect("a free port");
+    let address = port.addr().to_string();
+    fs::write(pair.path().join("access.toml"), POLICY).expect("a file");
+    let admin = format!("--admin={address}");
+    let identity = pair.ca.server(HOSTS[0]);
+    let options = ["--alone", &admin, "--access=access.toml"];
+    pair.start(0, &identity, &options).await;
+    pair.logs(0, "health checks").await;
+    let [ops, app] = ["ops", "app"].map(|name| pair.ca.client(name));
+    let open = ["/livez", "/readyz", "/whole", "/metrics"];
+    let closed = [
+        "status",
+        "locks",
+        "jobs",
+        "history",
+        "events",
+        "lock?name=a",
+    ];
+    let closed = closed.map(|it| format!("/api/v1/{it}"));
+    for path in open.into_iter().chain(closed.iter().map(String::as_str)) {
+        for (client, is_admin) in [(Some(&ops), true), (Some(&app), false), (None, false)] {
+            let answer = get(client, &address, path).await.expect(path);
+            let is_refused = answer.split(' ').nth(1) == Some("403");
+            let may = is_admin || open.contains(&path);
+            assert_eq!(is_refused, !may, "{path}: {answer}");
+        }
+    }
+    let page = get(None, &address, "/").await.expect("an answer");
+    assert!(page.contains("ssh -L"), "{page}");
+}
