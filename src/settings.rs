@@ -21,6 +21,9 @@ pub enum DurationError {
     /// It is negative.
     #[error("the duration must not be negative; write 500ms, 2s or 1m, or seconds: 2")]
     Negative,
+    /// It has the unit `M`, by which humantime means months, and most people minutes.
+    #[error("`M` is ambiguous: write `m` for minutes, or `months`")]
+    Ambiguous,
     /// It is too short or too long.
     #[error("it must be from 1ms to 365days")]
     OutOfRange,
@@ -45,7 +48,7 @@ pub fn duration(text: &str) -> Result<Duration, DurationError> {
 ///
 /// # Errors
 ///
-/// [`DurationError`] if it is malformed or negative.
+/// [`DurationError`] if it is malformed, ambiguous or negative.
 pub fn span(text: &str) -> Result<Duration, DurationError> {
     let text = text.trim();
     if text.starts_with('-') {
@@ -55,16 +58,11 @@ pub fn span(text: &str) -> Result<Duration, DurationError> {
         return Duration::try_from_secs_f64(seconds).map_err(|_| DurationError::OutOfRange);
     }
     check_sum(text)?;
-    Ok(humantime::parse_duration(text)?)
-}
-
-/// What to tell a user whose duration [`abbreviates_months`].
-pub const MONTHS_HINT: &str = "`M` means months; write `m` for minutes";
-
-/// Whether `text` is a duration with the unit `M`, which is easily meant as minutes.
-#[must_use]
-pub fn abbreviates_months(text: &str) -> bool {
-    text.contains('M') && span(text).is_ok()
+    let duration = humantime::parse_duration(text)?;
+    if text.contains('M') {
+        return Err(DurationError::Ambiguous);
+    }
+    Ok(duration)
 }
 
 /// Checks that a duration can hold the sum of the terms of a text such as `1m 30s`. humantime

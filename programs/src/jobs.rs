@@ -30,7 +30,7 @@ pub(crate) enum PeriodError {
 pub(crate) fn period(text: &str) -> Result<Duration, PeriodError> {
     let period = options::span(text)?;
     let mut units = text.split(|it: char| !it.is_alphabetic());
-    let is_calendar = units.any(|it| it == "M" || it.starts_with("mon") || it.starts_with('y'));
+    let is_calendar = units.any(|it| it.starts_with("mon") || it.starts_with('y'));
     (!is_calendar)
         .then_some(period)
         .ok_or(PeriodError::Calendar)

@@ -8,13 +8,11 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use super::escape::escaped;
 use super::text::abridged;
-use super::units::{DURATION_NAMES, has_months};
-use lockservice::settings::MONTHS_HINT;
 
 /// The most columns of an argument that an error repeats: enough to find it.
 const LONGEST_ECHO: usize = 60;
 
-/// Shortens what an error repeats of the command line, and explains errors of numbers and units.
+/// Shortens what an error repeats of the command line, and explains errors of numbers.
 pub(super) fn legible(mut error: Error) -> Error {
     let echoed: Vec<_> = error.context().filter_map(shortened).collect();
     for (kind, text) in echoed {
@@ -53,7 +51,7 @@ fn shortened((kind, value): (ContextKind, &ContextValue)) -> Option<(ContextKind
     (is_echo && short != *text).then_some((kind, short))
 }
 
-/// Returns a better message for an invalid number, or for a duration with the unit `M`.
+/// Returns a better message for an invalid number.
 fn explained(error: &Error) -> Option<String> {
     let text = |kind| match error.get(kind) {
         Some(ContextValue::String(text)) => Some(text.as_str()),
@@ -61,12 +59,7 @@ fn explained(error: &Error) -> Option<String> {
     };
     let value = text(ContextKind::InvalidValue)?;
     let arg = text(ContextKind::InvalidArg)?;
-    let why = error.source()?;
-    let expected = if has_months(value) && DURATION_NAMES.iter().any(|name| arg.contains(name)) {
-        format!("{why} ({MONTHS_HINT})")
-    } else {
-        expected_number(why.downcast_ref()?).to_owned()
-    };
+    let expected = expected_number(error.source()?.downcast_ref()?);
     Some(format!(
         "invalid value '{value}' for '{arg}': {expected}\n\nFor more information, try '--help'.\n"
     ))

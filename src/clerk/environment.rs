@@ -6,7 +6,6 @@ mod tests;
 use std::ffi::OsString;
 use std::fmt::Display;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use super::error::EnvError;
 use super::{Clerk, ClerkBuilder};
@@ -76,13 +75,6 @@ impl ClerkBuilder {
     }
 }
 
-fn parse_timeout(text: &str) -> Result<Duration, settings::DurationError> {
-    if settings::abbreviates_months(text) {
-        tracing::warn!("LOCK_TIMEOUT={text}: {}", settings::MONTHS_HINT);
-    }
-    settings::duration(text)
-}
-
 /// Looks up variables by name.
 struct Environment<F>(F);
 
@@ -90,7 +82,7 @@ impl<F: Fn(&'static str) -> Option<OsString>> Environment<F> {
     fn builder(&self) -> Result<ClerkBuilder, EnvError> {
         let servers = self.trimmed("LOCK_SERVERS", settings::servers)?;
         let mut builder = Clerk::builder(servers.unwrap_or_default());
-        if let Some(timeout) = self.trimmed("LOCK_TIMEOUT", parse_timeout)? {
+        if let Some(timeout) = self.trimmed("LOCK_TIMEOUT", settings::duration)? {
             builder = builder.timeout(timeout);
         }
         if let Some(is_off) = self.trimmed("LOCK_NO_DISCOVERY", settings::switch)? {

@@ -12,7 +12,7 @@ use std::sync::OnceLock;
 use clap::{Args, ValueEnum};
 use tracing::Level;
 use tracing_subscriber::field::MakeExt as _;
-use tracing_subscriber::filter::{ParseError, Targets};
+use tracing_subscriber::filter::{LevelFilter, ParseError, Targets};
 use tracing_subscriber::fmt::format::{Writer, debug_fn};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
@@ -31,6 +31,9 @@ use lockservice::server::{AUDITED, Observer};
 /// `warn`, without naming them. openraft logs each step at `info`, and members that it cannot reach
 /// at `warn`.
 const DEFAULT_FILTER: &str = "info,tarpc=error,openraft=error";
+
+/// The crates whose names alone make a filter.
+const TARGETS: [&str; 4] = ["lockservice", "lockservice_programs", "openraft", "tarpc"];
 
 /// The most memory for grants that wait for the history log. A client that exits ends all its
 /// grants at once, and this holds some 250,000.
@@ -98,14 +101,38 @@ pub(super) enum LogFormat {
     Json,
 }
 
+/// Why a text is not a valid log filter.
+#[derive(Debug, thiserror::Error)]
+enum FilterError {
+    #[error(transparent)]
+    Malformed(#[from] ParseError),
+    #[error(
+        "`{0}` is no level, and as a target it would mute all other logs: write error, warn, \
+         info, debug, trace or off, or TARGET=LEVEL"
+    )]
+    UnknownWord(String),
+}
+
 /// Checks a filter. An empty one, as from an empty variable, means the default.
-fn filter(text: &str) -> Result<String, ParseError> {
+fn filter(text: &str) -> Result<String, FilterError> {
     let text = if text.is_empty() {
         DEFAULT_FILTER
     } else {
         text
     };
-    EnvFilter::builder().parse(text).map(|_| text.to_owned())
+    EnvFilter::builder().parse(text)?;
+    let words = text.split(',').map(str::trim);
+    let mut words = words.filter(|it| !it.is_empty() && !it.contains(['=', '[']));
+    let has_level = words.clone().any(|it| it.parse::<LevelFilter>().is_ok());
+    let is_target = |word: &str| {
+        word.split("::")
+            .next()
+            .is_some_and(|it| TARGETS.contains(&it))
+    };
+    match words.find(|it| !has_level && !is_target(it)) {
+        Some(word) => Err(FilterError::UnknownWord(word.to_owned())),
+        None => Ok(text.to_owned()),
+    }
 }
 
 /// Why there is no log.
@@ -256,5 +283,25 @@ mod tests {
     #[test]
     fn an_empty_filter_is_the_default() {
         assert_eq!(filter("").expect("it parses"), DEFAULT_FILTER);
+    }
+
+    #[test]
+    fn a_word_must_be_a_level_or_a_target_unless_a_level_covers_the_rest() {
+        for text in ["warning", "verbose,tarpc=error", "lockd"] {
+            assert!(matches!(filter(text), Err(FilterError::UnknownWord(_))));
+        }
+        let own = module_path!();
+        for text in [
+            "WARN",
+            "3",
+            "off",
+            "info,rustls",
+            "rustls=info",
+            "tarpc,",
+            own,
+        ] {
+            filter(text).expect(text);
+        }
+        filter("lockservice::engine,openraft").expect("both are targets");
     }
 }

@@ -1,8 +1,8 @@
 //! Decides when a running server reads its files again.
 //!
 //! SIGHUP and `lockd reload` read all files. The certificates and the access policy are also read
-//! every 10 s. One task does all of that, so a reply to `lockd reload` describes a reload that
-//! began after the request.
+//! every 10 s, and so is the configuration for as long as a reload of it is refused. One task does
+//! all of that, so a reply to `lockd reload` describes a reload that began after the request.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -28,6 +28,8 @@ pub(in crate::lockd) struct Reloader<'a> {
     hang_ups: Option<Signal>,
     /// Why the certificates and the policy were refused the last time, if they were.
     refused: Option<String>,
+    /// Whether a reload of all files was refused, and has not succeeded since.
+    is_retrying: bool,
     /// What was last said about the expiry of the certificate.
     warned: Option<&'static str>,
 }
@@ -43,6 +45,7 @@ impl<'a> Reloader<'a> {
             trust,
             hang_ups: is_caught.then(hang_ups).flatten(),
             refused: None,
+            is_retrying: false,
             warned: None,
         }
     }
@@ -55,7 +58,7 @@ impl<'a> Reloader<'a> {
             let request = OptionFuture::from(socket.as_mut().map(ReloadSocket::accept));
             tokio::select! {
                 biased;
-                _ = looks.tick() => self.reload_trust(None).await,
+                _ = looks.tick() => self.look().await,
                 Some(Some(())) = hang_up => drop(self.reload_all("SIGHUP").await),
                 Some(request) = request => {
                     request.reply(&self.reload_all("`lockd reload`").await).await;
@@ -64,20 +67,42 @@ impl<'a> Reloader<'a> {
         }
     }
 
-    /// Reads all files again. Returns why something that they say is not in effect.
+    /// A retry reads the configuration again, because the refused file may be one that it names.
+    async fn look(&mut self) {
+        if self.is_retrying {
+            self.read_all().await;
+        } else {
+            self.reload_trust(None).await;
+        }
+    }
+
+    /// Reads all files again on request. Returns why something that they say is not in effect.
     async fn reload_all(&mut self, cause: &str) -> Vec<String> {
-        let config = OptionFuture::from(self.config.as_ref().map(Running::reload));
-        let Reloaded { crl, problem } = config.await.unwrap_or_default();
-        // Whoever has asked is told of a refusal again.
+        // Whoever has asked is told of a problem again.
         self.refused = None;
+        if let Some(config) = &mut self.config {
+            config.problem = None;
+        }
+        self.read_all().await;
+        if !self.trust.is_empty() {
+            tracing::info!("{cause}: the files for TLS and access were read again");
+        }
+        let problem = self.config.as_ref().and_then(|it| it.problem.clone());
+        problem.into_iter().chain(self.refused.clone()).collect()
+    }
+
+    async fn read_all(&mut self) {
+        let config = OptionFuture::from(self.config.as_mut().map(Running::reload));
+        let (crl, is_refused) = match config.await {
+            Some(Reloaded::Read { crl }) => (crl, false),
+            Some(Reloaded::Refused) => (None, true),
+            None => (None, false),
+        };
         self.reload_trust(crl.clone()).await;
         if let Some(config) = &mut self.config {
             config.has_crl |= crl.is_some() && self.refused.is_none();
         }
-        if !self.trust.is_empty() {
-            tracing::info!("{cause}: the files for TLS and access were read again");
-        }
-        problem.into_iter().chain(self.refused.clone()).collect()
+        self.is_retrying = is_refused || self.refused.is_some();
     }
 
     async fn reload_trust(&mut self, crl: Option<PathBuf>) {

@@ -310,7 +310,7 @@ async fn rare_events_are_counted_too() {
 async fn what_is_wrong_with_files_is_counted() {
     let pair = Group::pair();
     let access = pair.path().join("access.toml");
-    fs::write(&access, "").expect("it writes");
+    fs::write(&access, POLICY.replace("other", "first")).expect("it writes");
     let tls = pair.path().join("tls").display().to_string();
     for args in [&["init", &tls][..], &["server", &tls, "localhost"]] {
         pair.lockc(&["cert"]).args(args).assert().success();
@@ -337,6 +337,26 @@ async fn what_is_wrong_with_files_is_counted() {
         let counted = async || is_above_zero(&series).await;
         wait_until("the reload is counted", TIMEOUT, counted).await;
     }
+}
+
+/// `LockdReloadRefused` fires while the counter rises.
+#[tokio::test]
+async fn a_refused_configuration_is_counted_until_it_is_corrected() {
+    let pair = Group::pair();
+    let config = pair.path().join("lockd.toml");
+    fs::write(&config, "").expect("it writes");
+    let mut pair = pair.with(&[format!("--config={}", config.display())]);
+    pair.start_all().await;
+    fs::write(&config, "max-lock = 5").expect("it writes");
+    pair.signal(0, Signal::HUP);
+    let refusals = async || scrape(&pair, 0).await[r#"lockd_reloads_total{result="refused"}"#];
+    wait_until("it is refused again", TIMEOUT, async || {
+        refusals().await > 1.0
+    })
+    .await;
+    fs::write(&config, "log-filter = 'info'").expect("it writes");
+    pair.logs(0, "the log filter is now info").await;
+    assert_eq!(pair.log(0).matches("was not reloaded").count(), 1);
 }
 
 #[tokio::test]

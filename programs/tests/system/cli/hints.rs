@@ -4,38 +4,37 @@ use super::test_dir::TestDir;
 use crate::support::fixture::Fixture;
 use crate::support::lockc::Lockc;
 
-const MONTHS: &str = "`M` means months; write `m` for minutes";
+const MONTHS: &str = "`M` is ambiguous: write `m` for minutes, or `months`";
 
 #[tokio::test]
-async fn months_bring_a_warning_only_where_minutes_are_more_plausible() {
+async fn the_unit_m_is_refused_and_its_two_meanings_can_be_spelled() {
     let fixture = Fixture::new().await;
-    for (words, warned) in [
-        ("run --at-most 30M x true", Some("--at-most 30M")),
-        ("run -w 1h5M x true", Some("--wait 1h5M")),
-        ("ls --timeout 5M", Some("--timeout 5M")),
-        ("run -q --once-per 1h --at +5M y true", Some("--at +5M")),
-        ("run -q --once-per @monthly --at -1M z true", None),
-        ("run -q --once 5M --remember 6M x true", None),
-        ("run --at-most 1month -w 500 5M true 5M", None),
-        ("jobs check x --within 14M", None),
-        ("jobs check x --within 15M", Some("--within 15M")),
+    for (words, is_refused) in [
+        ("run --at-most 30M x true", true),
+        ("run -w 1h5M x true", true),
+        ("ls --timeout 5M", true),
+        ("run -q --once-per 1h --at +5M y true", true),
+        ("run -q --once-per @monthly --at -1M z true", true),
+        ("run -q --once a --remember 6M x true", true),
+        ("run -q --once 5M --remember 6months x true", false),
+        ("run --at-most 30m -w 500 5M true 5M", false),
+        ("jobs check x --within 14M", true),
     ] {
         let ended = fixture.output(words).await;
-        let warning = warned.map(|it| format!("lockc: warning: {it}: {MONTHS}\n"));
-        assert_eq!(ended.stderr, warning.unwrap_or_default(), "{words}");
-        assert_eq!(ended.code, Some(0), "{words}");
+        assert_eq!(ended.stderr.contains(MONTHS), is_refused, "{ended:?}");
+        assert_eq!(ended.code, Some(if is_refused { 2 } else { 0 }), "{words}");
     }
     let ls = fixture.lockc().env("LOCK_TIMEOUT", "5M").words("ls");
     let ended = ls.output().await;
-    assert!(ended.stderr.contains("LOCK_TIMEOUT=5M: `M`"), "{ended:?}");
+    assert!(ended.stderr.contains(MONTHS), "{ended:?}");
 }
 
 #[tokio::test]
 async fn a_refused_value_is_told_its_own_limit_or_its_right_spelling() {
     for (command, option, expected) in [
-        ("run", "--at-least=30M", "at most a day (`M` means months"),
+        ("run", "--at-least=30M", MONTHS),
         ("run", "--at-least=0", "at least 1ms, and at most a day\n"),
-        ("run", "--lease=30M", "to an hour (`M` means months"),
+        ("run", "--lease=2h", "to an hour\n"),
         ("run", "--grace=0", "to half of the lease\n"),
         ("run", "--once-per=5M", MONTHS),
         ("run", "--permits=5M", "a whole number\n"),

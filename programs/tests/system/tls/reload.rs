@@ -105,6 +105,26 @@ async fn a_reload_applies_a_new_crl_and_never_turns_revocation_off() {
 }
 
 #[tokio::test]
+async fn a_crl_that_is_copied_after_its_reload_applies_at_the_retry() {
+    let mut pair = Pair::new();
+    let server = pair.ca.server(HOSTS[0]);
+    let revoked = pair.ca.issue("revoked", numbered(8));
+    let crl = pair.ca.revoke(8);
+    let config = pair.path().join("lockd.toml");
+    fs::write(&config, "").expect("a file");
+    let option = format!("--config={}", config.display());
+    pair.start(0, &server, &["--alone", &option]).await;
+
+    let copy = pair.path().join("late.crl");
+    fs::write(&config, format!("tls-crl = '{}'", copy.display())).expect("a file");
+    pair.reload(0, "stay as they were").await;
+    assert!(is_served(&pair, &revoked, "a"));
+    fs::copy(crl, copy).expect("a copy");
+    pair.logs(0, RELOADED).await;
+    assert!(!is_served(&pair, &revoked, "b"));
+}
+
+#[tokio::test]
 async fn an_incomplete_rotation_keeps_the_old_certificate() {
     let mut pair = Pair::new();
     let server = pair.ca.server(HOSTS[0]);

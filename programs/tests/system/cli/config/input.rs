@@ -74,7 +74,6 @@ async fn an_implausible_unit_brings_a_warning_from_the_check_and_in_the_log() {
     for (line, hint) in [
         ("peer-timeout = 100", Some("write 100ms or 100s")),
         ("slow = '500'", Some("write 500ms or 500s")),
-        ("session-ttl = '10M'", Some("`M` means months")),
         ("peer-timeout = 99\nslow = '500s'", None),
         ("session-ttl = 600\nmax-memory = '512M'", None),
     ] {

@@ -41,7 +41,8 @@ async fn a_log_filter_of_the_command_line_stays_on_sighup() {
     log_until(&mut lockd, "listens on").await;
     place.configure("role = 'backup'\nlog-filter = 'debug'");
     lockd.send(Signal::HUP);
-    log_until(&mut lockd, "take effect at the next start: role").await;
+    let log = log_until(&mut lockd, "take effect at the next start: role").await;
+    assert!(log.contains("--log-filter overrides it"), "{log}");
     lockd.send(Signal::TERM);
     let (_, log) = lockd.rest().await;
     assert!(!log.contains("log filter"), "{log}");
@@ -73,7 +74,9 @@ async fn a_reload_succeeds_only_if_the_files_are_in_effect() {
 
     let write_policy = |text: &str| fs::write(place.path("access.toml"), text).expect("a file");
     write_policy(POLICY);
-    let mut lockd = Program::start(place.lockd(&["--config", "lockd.toml"]));
+    let mut lockd = place.lockd(&["--config", "lockd.toml"]);
+    lockd.envs([("LOCK_DRAIN_TIMEOUT", "25s"), ("LOCK_SLOW", " 1s ")]);
+    let mut lockd = Program::start(lockd);
     log_until(&mut lockd, "listens on").await;
     let is_bound = async || place.path("reload").exists();
     wait_until("the socket exists", TIMEOUT, is_bound).await;
@@ -84,6 +87,14 @@ async fn a_reload_succeeds_only_if_the_files_are_in_effect() {
         ("max-locks = 5", "", Some("the next start: max-locks")),
         ("max-locks = 5", "", Some("the next start: max-locks")),
         ("max-lock = 5", "", Some("lockd.toml:4")),
+        ("log-filter = 'warning'", "", Some("`warning` is no level")),
+        ("drain-timeout = '25s'", "", None),
+        (
+            "drain-timeout = '9s'",
+            "",
+            Some("LOCK_DRAIN_TIMEOUT overrides"),
+        ),
+        ("slow = '9s'", "", Some("LOCK_SLOW overrides")),
         ("", "", None),
     ] {
         place.configure(&format!("{CONFIG}\n{more_config}"));
