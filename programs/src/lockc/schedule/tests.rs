@@ -197,3 +197,13 @@ fn day_fields_with_one_meaning_are_accepted() {
         assert_eq!(days_of_april(schedule), days, "{schedule}");
     }
 }
+
+#[test]
+fn a_step_of_weekdays_ends_with_the_week() {
+    let days = starts("0 3 * * MON/2", "UTC", "2031-04-06T00:00Z");
+    let days = days.map(|it| it.strftime("%a").to_string());
+    assert_eq!(
+        days.take(4).collect::<Vec<_>>(),
+        ["Mon", "Wed", "Fri", "Mon"]
+    );
+}
