@@ -162,6 +162,8 @@ impl Authority {
         let failed = failed(name);
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(&failed)?;
         let names = [name].into_iter().chain(others.iter().map(String::as_str));
+        let is_server = matches!(subject, Subject::Server(..));
+        let names = names.map(|it| if is_server { verified_host(it) } else { it });
         let names = names.map(alt_name).collect::<Result<_, _>>();
         let params = leaf(names.map_err(&failed)?, usages);
         let cert = params.signed_by(&key, &self.issuer).map_err(&failed)?;
@@ -225,6 +227,13 @@ fn leaf(names: Vec<SanType>, usages: Vec<ExtendedKeyUsagePurpose>) -> Certificat
     params.extended_key_usages = usages;
     params.use_authority_key_identifier_extension = true;
     params
+}
+
+/// The name that a verifier looks for at `host`: a certificate has neither the dot of an absolute
+/// DNS name, nor the brackets of an IPv6 address.
+fn verified_host(host: &str) -> &str {
+    let bracketed = host.strip_prefix('[').and_then(|it| it.strip_suffix(']'));
+    bracketed.or_else(|| host.strip_suffix('.')).unwrap_or(host)
 }
 
 fn alt_name(name: &str) -> Result<SanType, rcgen::Error> {

@@ -78,7 +78,8 @@ struct HostError;
 fn host(text: &str) -> Result<String, HostError> {
     let text = text.trim();
     let is_allowed = |it: char| it.is_ascii_alphanumeric() || "-_".contains(it);
-    let mut labels = text.strip_prefix("*.").unwrap_or(text).split('.');
+    let relative = text.strip_suffix('.').unwrap_or(text);
+    let mut labels = relative.strip_prefix("*.").unwrap_or(relative).split('.');
     let is_name = labels.all(|label| !label.is_empty() && label.chars().all(is_allowed));
     let is_host = is_name || text.parse::<IpAddr>().is_ok();
     is_host.then(|| text.to_owned()).ok_or(HostError)

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use lockservice::transport::serial_number;
+use lockservice_test_support::launch::Launch;
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, Issuer, KeyPair};
 use serde_json::Value;
 
@@ -250,4 +251,24 @@ fn a_ca_that_expires_before_the_new_certificate_causes_a_warning() {
             assert_eq!(stderr.is_empty(), warning.is_empty(), "{stderr}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_host_may_be_spelled_as_in_an_address() {
+    let pair = Pair::new();
+    let made = Directory::new(&pair, "made");
+    for host in ["lock-a.example.", "Lock-B.Example", "[2001:db8::1]"] {
+        made.run(&pair, "server", host);
+        let address = format!("{host}:5100");
+        let check = ["check", "member", "--listen=127.0.0.1:1", "--data-dir=data"];
+        let check = Launch::lockd(check).args(["--advertise", &address]);
+        let check = check.args(["--servers=127.0.0.1:1"]);
+        let check = check.args(made.identity(host).options());
+        let (code, said) = check.run(pair.path()).await;
+        assert_eq!(code, Some(0), "{host}: {said}");
+        made.run(&pair, "renew", host);
+    }
+    let mut lockc = pair.lockc(&["cert", "server", "--san=locks.example."]);
+    let output = lockc.arg(&made.0).arg("lock-d.example").output();
+    assert!(output.expect("lockc runs").status.success());
 }
