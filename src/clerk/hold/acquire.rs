@@ -178,7 +178,7 @@ impl TimedRequest {
     ) -> Result<Option<LockGuard>, AcquireError> {
         let span = tracing::info_span!(
             "acquire",
-            ?name,
+            lock = ?name,
             token = Empty,
             wait = Empty,
             wait_seconds = Empty,

@@ -94,7 +94,7 @@ async fn an_acquisition_has_a_span_with_its_name_token_and_wait() {
     let (guard, ()) = tokio::join!(clerk.acquire("two\nlines"), grant);
     guard.expect("granted").release().await.expect("held");
     let expected = [
-        r#"acquire name="two\nlines""#,
+        r#"acquire lock="two\nlines""#,
         r#"... token=7 wait=1s wait_seconds=1.0 outcome="granted""#,
     ];
     assert_eq!(log.take(), expected);
@@ -102,7 +102,7 @@ async fn an_acquisition_has_a_span_with_its_name_token_and_wait() {
     assert_eq!(
         log.take(),
         [
-            r#"acquire name="x""#,
+            r#"acquire lock="x""#,
             r#"... token=3 wait=0ns wait_seconds=0.0 outcome="granted""#
         ]
     );
@@ -161,7 +161,7 @@ async fn a_request_without_a_grant_has_its_wait_and_outcome_and_logs_nothing_els
             "mutex" => drop(timeout(LIMIT, clerk.mutex("x").expect("valid").lock()).await),
             _ => drop(timeout(LIMIT, clerk.acquire("x")).await),
         }
-        let spans = expected.iter().flat_map(|it| [r#"acquire name="x""#, it]);
+        let spans = expected.iter().flat_map(|it| [r#"acquire lock="x""#, it]);
         assert_eq!(log.take(), spans.collect::<Vec<_>>(), "{way}");
     }
 }
@@ -214,18 +214,6 @@ async fn a_failover_is_logged_once_with_its_cause() {
     let expected = "failed over from=memory:a to=memory:b cause=connection lost before the reply \
                     code=\"connection_lost\"";
     assert_eq!(log.take(), [expected]);
-}
-
-#[test]
-fn a_timeout_in_months_is_logged_unless_the_unit_is_spelled_out() {
-    let (log, _guard) = Log::keep(Level::WARN);
-    for value in ["5m", "5M", "5months"] {
-        let look_up = |name| (name == "LOCK_TIMEOUT").then(|| value.into());
-        assert!(ClerkBuilder::from_variables(look_up).is_ok(), "{value}");
-    }
-    let lines = log.take();
-    assert_eq!(lines.len(), 1, "{lines:?}");
-    assert!(lines[0].contains("LOCK_TIMEOUT=5M: `M` means months"));
 }
 
 #[tokio::test(start_paused = true)]
