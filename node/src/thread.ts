@@ -6,8 +6,10 @@
  * keeps the process alive only while somebody awaits a report.
  *
  * When the process exits, all holders are told. The exit recalls no statement that was sent, so a
- * lock is left to its lease if work may be under way: under a callback, and after an uncaught error
- * under any lock. Once the event loop has drained, nothing is under way, and all locks are freed.
+ * lock is left to its lease if work may be under way: under a callback, and after a crash under
+ * any lock. A crash is an uncaught error, or an exit code other than 0: a handler of unhandled
+ * rejections hides the error, and leaves only that code. Once the event loop has drained, nothing
+ * is under way, and all locks are freed, whatever the code.
  *
  * A test runner such as jest loads the package into a new `vm` context for each file. The thread's
  * listeners keep that whole context alive, so its clients never become garbage. There, the thread
@@ -210,9 +212,11 @@ export class Thread {
   };
 
   /** Blocks, as the event loop runs no more. */
-  readonly #onExit = (): void => {
+  readonly #onExit = (code: number | string): void => {
+    const hasFailed = Number(code) !== 0;
     for (const [number, task] of this.#tasks) {
-      const mayWork = task.use === "callback" || (task.use === "bare" && this.#crashed.has(task));
+      const hasCrashed = hasFailed || this.#crashed.has(task);
+      const mayWork = task.use === "callback" || (task.use === "bare" && hasCrashed);
       if (mayWork && !this.#isDrained) this.post([number, "abandon"]);
       task.receive({ type: "lost", message: "the process is exiting" });
     }

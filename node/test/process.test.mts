@@ -15,17 +15,29 @@ const EXITS: Record<string, [string, number, string[]]> = {
     0,
     [],
   ],
-  "process.exit": ["process.exit(3)", 3, ["callback"]],
-  "process.exit after the event loop was revived": [
-    `process.once("beforeExit", () => setTimeout(process.exit, 50, 3))`,
+  "the end of the event loop with an exit code": ["process.exitCode = 3", 3, []],
+  "process.exit": ["process.exit()", 0, ["callback"]],
+  "process.exit with a 0 in a string": [`process.exit("0")`, 0, ["callback"]],
+  "process.exit after process.exitCode was set": [
+    "process.exitCode = 3; process.exit()",
     3,
+    ["bare", "callback"],
+  ],
+  "process.exit after the event loop was revived": [
+    `process.once("beforeExit", () => setTimeout(process.exit, 50, 0))`,
+    0,
     ["callback"],
   ],
   "an uncaught exception": ["throw new Error()", 1, ["bare", "callback"]],
   "an unhandled rejection": ["Promise.reject(new Error())", 1, ["bare", "callback"]],
   "process.exit in a handler of uncaught errors": [
-    `process.on("uncaughtException", () => setTimeout(process.exit, 50, 3)); throw new Error()`,
-    3,
+    `process.on("uncaughtException", () => setTimeout(process.exit, 50, 0)); throw new Error()`,
+    0,
+    ["bare", "callback"],
+  ],
+  "process.exit(1) in a handler of unhandled rejections": [
+    `process.on("unhandledRejection", () => process.exit(1)); Promise.reject(new Error())`,
+    1,
     ["bare", "callback"],
   ],
 };
