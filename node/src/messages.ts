@@ -61,7 +61,15 @@ export type Ending = "release" | "succeed" | "cancel";
  * - `closed`: the last client with these settings is closed or garbage.
  * - `stop`: frees all locks that are not abandoned, and ends the worker.
  */
-export type ToWorker = [task: number, message: Order | Command] | { closed: string } | "stop";
+/** A client is being closed, so the sessions that an outage has left open get one more attempt. */
+export interface Cleanup {
+  settings: string;
+  /** Whether work may still run under a lost lock of a client with these settings. */
+  mayHaveWork: boolean;
+}
+
+export type ToWorker =
+  [task: number, message: Order | Command] | { cleanup: Cleanup } | { closed: string } | "stop";
 
 export type FromWorker = [task: number, report: Report][];
 

@@ -89,6 +89,8 @@ export class Thread {
   /** The tasks that an uncaught error has interrupted. Its handler may exit much later. */
   readonly #crashed = new WeakSet<object>();
   #isDrained = false;
+  /** Tasks that have ended by a loss while their callbacks ran. */
+  #outlived: Receiver[] = [];
 
   static get(): Thread {
     return (current ??= new Thread());
@@ -101,6 +103,7 @@ export class Thread {
   }
 
   static release(user: object, settings: string): Promise<void> {
+    if (current !== undefined) current.#cleanUp(settings);
     if (unclosed.unregister(user)) removeUser(settings);
     return Thread.stopIfUnused();
   }
@@ -181,9 +184,20 @@ export class Thread {
     if (report.type === "ended") {
       this.#tasks.delete(task);
       this.keepAlive(task, false);
+      if (receiver?.use === "callback") this.#outlived = [...this.#lateCallbacks(), receiver];
       if (IS_SANDBOXED) this.#stopWhenIdle();
     }
     receiver?.receive(report);
+  }
+
+  #lateCallbacks(): Receiver[] {
+    return this.#outlived.filter(({ use }) => use === "callback");
+  }
+
+  #cleanUp(settings: string): void {
+    const isShared = (users.get(settings) ?? 0) > 1;
+    const mayHaveWork = isShared || this.#lateCallbacks().length > 0;
+    this.post({ cleanup: { settings, mayHaveWork } });
   }
 
   #stopWhenIdle(): void {

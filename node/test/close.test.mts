@@ -2,11 +2,20 @@
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { test } from "node:test";
+import { test, type TestContext } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 
 import { Client, type Job } from "lockservice";
 
-import { DONE, mock, refusal } from "./support/mock.mjs";
+import {
+  DONE,
+  GRANTED,
+  mock,
+  NO_TOKENS,
+  refusal,
+  RENEWED,
+  type Response,
+} from "./support/mock.mjs";
 import { PATIENCE, Program, until } from "./support/programs.mjs";
 import { LONG_LEASE_MS, Servers } from "./support/servers.mjs";
 
@@ -154,4 +163,94 @@ test("`close` ends a recording after `timeoutMs`", PATIENCE, async (t) => {
   await until(() => count("record"));
   await locks.close();
   await rejected;
+});
+
+/** The lease of the tests that let it end. */
+const LEASE_MS = 3000;
+
+test("a callback that outlives `close`", { ...PATIENCE, concurrency: true }, async (t) => {
+  const CASES: Record<string, [Response, number, RegExp]> = {
+    "learns that its lease has ended": [undefined, Infinity, /its lease was not renewed/],
+    "learns that its lock was broken": [NO_TOKENS, Infinity, /it was broken/],
+    "learns that `atMostMs` has passed": [RENEWED, LEASE_MS, /longer than its `atMostMs`/],
+    "learns only of `close` if it has kept its lock": [RENEWED, Infinity, CLOSED.message],
+  };
+  const tests = Object.entries(CASES).map(([fact, [renewal, atMostMs, message]]) =>
+    t.test(fact, async (t) => {
+      let isClosed = false;
+      const { url } = await mock(t, { renew: () => (isClosed ? renewal : RENEWED) });
+      const locks = new Client({ urls: url, leaseMs: LEASE_MS });
+      const request = locks.request("a", { atMostMs }, async (lock) => {
+        isClosed = true;
+        await locks.close();
+        await sleep(LEASE_MS);
+        lock.signal.throwIfAborted();
+      });
+      await assert.rejects(request, { code: "lost", message });
+    }),
+  );
+  await Promise.all(tests);
+});
+
+/** A server that is away for renewals, and for closes until `outlast` ends its outage. */
+async function failingServer(t: TestContext) {
+  const away = refusal(503, "not_ready");
+  let isDown = true;
+  let triedAt = Infinity;
+  const used = new Set<unknown>();
+  const closed = new Set<unknown>();
+  const { url } = await mock(t, {
+    try: (_, __, headers) => (used.add(headers["lock-session"]), GRANTED),
+    renew: () => away,
+    close(_, __, headers) {
+      // On a busy machine, a hedge opens a second session.
+      if (!used.has(headers["lock-session"])) return DONE;
+      triedAt = performance.now();
+      if (isDown) return away;
+      closed.add(headers["lock-session"]);
+      return DONE;
+    },
+  });
+  /** Waits until the client has given up its attempts to close the session. */
+  const silence = () => until(() => performance.now() > triedAt + LEASE_MS);
+  const outlast = () => silence().then(() => (isDown = false));
+  return { url, closed, silence, outlast };
+}
+
+test("after an outage beyond the lease", { ...PATIENCE, concurrency: true }, async (t) => {
+  const STOPS = `const work = ({ signal }) => new Promise((stop) => (signal.onabort = stop));
+    await locks.request("a", work).catch(() => {})`;
+  const HANGS = `locks.request("a", () => new Promise(() => {}))`;
+  /** What a program does before it closes its client, and how many sessions that closes. */
+  const CASES: Record<string, [string, number]> = {
+    "`close` closes the session of a callback that has stopped": [STOPS, 1],
+    "`close` closes the session of a lock from `acquire`": [`await locks.acquire("a")`, 1],
+    "`close` closes the session while another client is open": [
+      `globalThis.other = new locks.constructor({ name: "other" }); ${STOPS}`,
+      1,
+    ],
+    "`close` leaves the session of a callback that still runs": [HANGS, 0],
+  };
+  const tests = Object.entries(CASES).map(([fact, [start, sessions]]) =>
+    t.test(fact, async (t) => {
+      const server = await failingServer(t);
+      const source = `const ended = new Promise((it) => process.stdin.on("end", it).resume());
+        ${start}; await ended; await locks.close(); process.exit()`;
+      const program = Program.script(t, [server.url], LEASE_MS, source);
+      await server.outlast();
+      program.child.stdin.end();
+      await program.finish();
+      assert.equal(server.closed.size, sessions);
+    }),
+  );
+  const prompt = t.test("`close` does not wait for servers that are still away", async (t) => {
+    const server = await failingServer(t);
+    const locks = new Client({ urls: server.url, leaseMs: LEASE_MS });
+    await locks.acquire("a");
+    await server.silence();
+    const start = performance.now();
+    await locks.close();
+    assert.ok(performance.now() - start < LEASE_MS);
+  });
+  await Promise.all([...tests, prompt]);
 });

@@ -3,7 +3,7 @@
  * so a slow server is not given up: the request is hedged, and the first response counts.
  */
 
-import { now } from "../clock";
+import { now, within } from "../clock";
 import { loadToken, reloading, tlsLoader } from "../credentials";
 import { LockError, messageOf } from "../errors";
 import type { Settings } from "../settings";
@@ -79,7 +79,7 @@ export class Servers {
   #all: Server[];
   /** The calls that wait for any other call to get a reply. */
   readonly #deferred: Omit<Call, "deadline">[] = [];
-  #isSendingDeferred = false;
+  #sendingDeferred: Promise<void> | undefined;
 
   constructor({ urls, files, timing }: Settings) {
     const credentials = {
@@ -106,12 +106,24 @@ export class Servers {
   }
 
   onReply(): void {
-    if (this.#deferred.length > 0 && !this.#isSendingDeferred) void this.#sendDeferred();
+    if (this.#deferred.length > 0) this.#sendingDeferred ??= this.#sendDeferred();
+  }
+
+  /** Makes the deferred calls now, for at most `time`. Those that fail stay deferred. */
+  async tryDeferred(time: number): Promise<void> {
+    const deadline = now() + time;
+    const calls = this.#deferred
+      .splice(0)
+      .map((call) =>
+        this.lanes.release
+          .run(() => this.call({ ...call, deadline }))
+          .catch(() => this.#deferred.push(call)),
+      );
+    await within(time, Promise.all([...calls, this.#sendingDeferred]));
   }
 
   /** One at a time, as each call in flight takes a connection. */
   async #sendDeferred(): Promise<void> {
-    this.#isSendingDeferred = true;
     try {
       for (let call; (call = this.#deferred.shift());) {
         await this.call({ ...call, deadline: now() + this.timing.lease });
@@ -119,7 +131,7 @@ export class Servers {
     } catch {
       // The servers are away again, so the other calls wait for the next reply.
     }
-    this.#isSendingDeferred = false;
+    this.#sendingDeferred = undefined;
   }
 
   prefer(server: Server): void {

@@ -4,9 +4,10 @@ import tls from "node:tls";
 import { workerData } from "node:worker_threads";
 
 import { adoptClock } from "../clock";
-import type { Command, FromWorker, Order, Report, ToWorker } from "../messages";
+import type { Cleanup, Command, FromWorker, Order, Report, ToWorker } from "../messages";
 import type { Settings } from "../settings";
 import type { WorkerData } from "../thread";
+import { CLEANUP_MS } from "../timing";
 import { Contenders } from "./contenders";
 import { Servers } from "./failover";
 import { failure, Hold } from "./hold";
@@ -45,6 +46,7 @@ const services = new Map<string, Service>();
 const clients = new Map<string, Client>();
 const tasks = new Map<number, Task>();
 const reports: FromWorker = [];
+const cleanups = new Set<Promise<void>>();
 
 adoptClock(clock);
 tls.DEFAULT_MIN_VERSION = minTlsVersion;
@@ -52,6 +54,7 @@ setInterval(sweep, SWEEP_MS);
 
 port.on("message", (message: ToWorker) => {
   if (message === "stop") return void stop();
+  if ("cleanup" in message) return void cleanUp(message.cleanup);
   if ("closed" in message) {
     const client = clients.get(message.closed);
     if (client !== undefined) client.isOpen = false;
@@ -128,6 +131,16 @@ function clientOf(json: string): Client {
   return client;
 }
 
+async function cleanUp({ settings, mayHaveWork }: Cleanup): Promise<void> {
+  const pool = clients.get(settings)?.pool;
+  if (pool === undefined) return;
+  if (!mayHaveWork) pool.deferSpared();
+  const cleanup = pool.servers.tryDeferred(CLEANUP_MS);
+  cleanups.add(cleanup);
+  await cleanup;
+  cleanups.delete(cleanup);
+}
+
 /** A program may give each of its jobs a client with a name or a timeout of its own. */
 function sweep(): void {
   forgetClients();
@@ -164,6 +177,7 @@ async function stop(): Promise<void> {
   await Promise.all(ending.map((task) => task.done));
   // A task may have been opening another one.
   await closeSessions();
+  await Promise.all(cleanups);
   Atomics.store(stopped, 0, 1);
   Atomics.notify(stopped, 0);
   process.exit();

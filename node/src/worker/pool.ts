@@ -22,6 +22,8 @@ export class SessionPool {
   readonly #name: string;
   readonly #sessions = new Set<Session>();
   readonly #closing = new Set<Promise<void>>();
+  /** The requests to close the sessions under whose lost locks work may still run. */
+  readonly #spared: Omit<Call, "deadline">[] = [];
   #opening = 0;
 
   constructor(servers: Servers, name: string) {
@@ -70,6 +72,11 @@ export class SessionPool {
     await Promise.all(this.#closing);
   }
 
+  /** Lets the sessions be closed that were left open for work, which has now ended. */
+  deferSpared(): void {
+    for (const request of this.#spared.splice(0)) this.servers.defer(request);
+  }
+
   #hasRoom(): boolean {
     const count = this.#sessions.size + this.#opening;
     if (count >= SESSIONS) return false;
@@ -107,7 +114,10 @@ export class SessionPool {
       this.#sessions.delete(session);
       this.servers.reclaimers.delete(reclaim);
       this.#closing.add(closing);
-      void closing.then(() => this.#closing.delete(closing));
+      void closing.then(() => {
+        this.#closing.delete(closing);
+        if (session.spared !== undefined) this.#spared.push(session.spared);
+      });
     });
     this.#sessions.add(session);
     this.servers.reclaimers.add(reclaim);

@@ -60,6 +60,8 @@ export class Session {
   isWaitingOut = false;
   /** Whether an entry has left without its holder's release, so that its work may still run. */
   mayHaveWork = false;
+  /** The request to close, if it has failed and is not deferred, for the sake of that work. */
+  spared: Omit<Call, "deadline"> | undefined;
   readonly #secret: string;
   readonly #onClose: (closing: Promise<void>) => void;
   readonly #entries = new Map<string, Entry>();
@@ -215,7 +217,8 @@ export class Session {
       try {
         await this.servers.call({ ...request, deadline, retriesDenied: true });
       } catch (error) {
-        if (!this.mayHaveWork) this.servers.defer(request);
+        if (this.mayHaveWork) this.spared = request;
+        else this.servers.defer(request);
         throw error;
       }
     });
