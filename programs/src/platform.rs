@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use nix::sys::signal::{SigSet, SigmaskHow};
 use rustix::process::{Pid, Resource, Signal, getrlimit, setrlimit};
 use rustix::time::{ClockId, clock_gettime};
 
@@ -126,6 +127,13 @@ pub(crate) fn session(process: Option<Pid>) -> Option<i32> {
 
 fn nix_pid(process: Pid) -> nix::unistd::Pid {
     nix::unistd::Pid::from_raw(process.as_raw_pid())
+}
+
+/// Calls `start` with all signals blocked, so that the threads that it starts handle none.
+pub(crate) fn without_signals(start: impl FnOnce()) -> io::Result<()> {
+    let before = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
+    start();
+    Ok(before.thread_set_mask()?)
 }
 
 /// Returns those of `signals` that this process does not ignore. Only with [`procfs`] is the

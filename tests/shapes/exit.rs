@@ -2,6 +2,7 @@
 
 use std::cell::OnceCell;
 use std::future::pending;
+use std::panic::resume_unwind;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -177,7 +178,9 @@ fn blocking_work_that_outlasts_close_and_main_releases_however_it_ends(program: 
             let work = move || {
                 begun.send(()).expect("main waits");
                 program.work_under(&lock, 2 * A_WHILE);
-                assert_ne!(way, "panic", "as planned");
+                if way == "panic" {
+                    resume_unwind(Box::new("a panic that prints nothing"));
+                }
                 (way == "success").then_some(()).ok_or(())
             };
             if way == "lock" {

@@ -65,7 +65,9 @@ pub enum SourceError {
 /// Why a restore cannot fill its data directory.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", match .0 {
-    DiskError::Io { .. } | DiskError::Missing { .. } => format!("{}; remove the cause, and repeat the restore", .0.problem()),
+    DiskError::Io { .. } | DiskError::Missing { .. } => {
+        format!("{}; remove the cause, and repeat the restore", .0.problem())
+    }
     DiskError::Damaged { .. } => format!("{}; move the directory's files away", .0.problem()),
     other => other.to_string(),
 })]

@@ -78,9 +78,15 @@ async fn a_plain_run_and_a_failed_job_keep_the_exit_code_of_the_command() {
 async fn a_signal_that_arrives_together_with_the_end_of_the_job_prevents_its_record() {
     on_both_engines(async |group| {
         let job = "kill -STOP $PPID; kill -TERM $PPID; (sleep 1; kill -CONT $PPID) & exit 0";
-        let ended = group.script(&format!("{ONCE} job -- sh -c '{job}'")).await;
-        assert!(ended.err.contains("is not recorded"), "{ended:?}");
-        assert!(!is_done(&group, "job").await);
+        let run = async |number| {
+            let name = format!("job{number}");
+            let ended = group
+                .script(&format!("{ONCE} {name} -- sh -c '{job}'"))
+                .await;
+            assert!(ended.err.contains("is not recorded"), "{ended:?}");
+            assert!(!is_done(&group, &name).await);
+        };
+        join_all((0..10).map(run)).await;
     })
     .await;
 }
