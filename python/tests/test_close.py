@@ -133,10 +133,15 @@ def test_an_async_rlock_ends_with_its_last_block_after_close(
 @pytest.mark.parametrize("way", ["lock", "rlock", "lock_all", "once"])
 def test_a_loss_after_close_outranks_closed(own_servers: Servers, name: str, way: str) -> None:
     client = Client(lease=3)
+    if way == "rlock":
+        client.rlock(name).acquire()
     with pytest.raises(LockLost, match="lease expired"), block_of(client, way, name) as held:
         client.close()
         own_servers.send(signal.SIGSTOP)
         wait_until(lambda: "closed" not in loss_of(held))
+    if way == "rlock":
+        with pytest.raises(LockLost, match="lease expired"):
+            client.rlock(name).release()
 
 
 def loss_of(held: lockservice.Held) -> str:

@@ -72,6 +72,15 @@ class BaseHeld:
         self._was_lost = True
         logger.warning("the lock is lost name=%r token=%d reason=%s", self.name, self.token, cause)
 
+    def _keep_loss(self) -> None:
+        """Keeps the cause of a loss for the holds that outlast the release, and raises it there."""
+        try:
+            self.check()
+        except LockLost as loss:
+            self._revocation = str(loss)
+            if self._was_lost is not None:
+                raise
+
     def _begin_work(self) -> None:
         """Makes `close` leave the lock held until its release. Gives a lost lock up, and raises."""
         try:

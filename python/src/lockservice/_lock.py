@@ -267,8 +267,8 @@ class BaseLock(Generic[H]):
         if self._is_needed(hold.held):
             hold.held.check()
             return None
-        if self._is_reentrant and self._connection.is_closed and hold.held._was_lost is not None:
-            raise LockLost(f"{self._name!r}: the client is closed, and the lock has ended")
+        if self._is_reentrant and self._connection.is_closed:
+            hold.held._keep_loss()
         return hold.held
 
     def _abandon(self, hold: Hold[H]) -> None:

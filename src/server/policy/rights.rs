@@ -25,10 +25,10 @@ impl Role {
     }
 
     fn patterns(&self, right: Right) -> &LockPatterns {
-        let [locks, looks, breaks] = &*self.0;
+        let [locks, reads, breaks] = &*self.0;
         match right {
             Right::Lock => locks,
-            Right::Look => looks,
+            Right::Look => reads,
             Right::Break => breaks,
         }
     }

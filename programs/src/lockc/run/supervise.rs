@@ -410,7 +410,7 @@ impl Supervisor<'_> {
         let has_failed = status.exit_status() != Some(0);
         let is_cause = |(_, at): &(Signal, Instant)| has_failed || at.elapsed() <= self.terms.grace;
         let cause = self.forwarded_ambiguous.filter(is_cause);
-        self.stopped_by = self.stopped_by.or(cause.map(|(signal, _)| signal));
+        self.stopped_by = self.stopped_by.or_else(|| Some(cause?.0));
         if self.kill_at.is_some() {
             return;
         }
