@@ -57,10 +57,6 @@ export type Command = Ending | "conclude" | "expire" | "abandon" | "probe";
 
 export type Ending = "release" | "succeed" | "cancel";
 
-/**
- * - `closed`: the last client with these settings is closed or garbage.
- * - `stop`: frees all locks that are not abandoned, and ends the worker.
- */
 /** A client is being closed, so the sessions that an outage has left open get one more attempt. */
 export interface Cleanup {
   settings: string;
@@ -68,6 +64,10 @@ export interface Cleanup {
   mayHaveWork: boolean;
 }
 
+/**
+ * - `closed`: the last client with these settings is closed or garbage.
+ * - `stop`: frees all locks that are not abandoned, and ends the worker.
+ */
 export type ToWorker =
   [task: number, message: Order | Command] | { cleanup: Cleanup } | { closed: string } | "stop";
 
