@@ -1,5 +1,5 @@
 # The base mounts single files, which Kubernetes never updates: a member would keep its certificate
-# until it expires. This mounts a directory, so each container sees the keys of all three.
+# until it expires. This mounts a directory, so each container sees the keys of all members.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -44,3 +44,17 @@ spec:
                     - { key: tls.crt, path: lockd-2.crt }
                     - { key: tls.key, path: lockd-2.key }
                     - { key: ca.crt, path: lockd-2-ca.crt }
+              - secret:
+                  name: lockd-3-tls
+                  optional: true
+                  items:
+                    - { key: tls.crt, path: lockd-3.crt }
+                    - { key: tls.key, path: lockd-3.key }
+                    - { key: ca.crt, path: lockd-3-ca.crt }
+              - secret:
+                  name: lockd-4-tls
+                  optional: true
+                  items:
+                    - { key: tls.crt, path: lockd-4.crt }
+                    - { key: tls.key, path: lockd-4.key }
+                    - { key: ca.crt, path: lockd-4-ca.crt }
