@@ -154,7 +154,7 @@ check_scripts() {
     from_pypi ruff
     from_pypi mypy
     shellcheck "${shell[@]}" {.ci,scripts}/*.sh
-    for script in "${python[@]}" scripts/{,packages/}*.py; do
+    for script in "${python[@]}" scripts/{,kubelet/,packages/}*.py; do
         ruff check --no-cache --target-version py311 --line-length 100 --select E,F,W,B,I "$script"
         MYPYPATH=scripts mypy --strict --cache-dir target/mypy "$script"
     done
