@@ -298,11 +298,10 @@ rows! {
     a_data_directory_is_deleted: "a running member's files are deleted or moved", Cluster,
         async |site| fs::remove_dir_all(site.data(Follower)).expect("it is removed"),
         Told {
-            whole: false,
             verdict: "the data of a member would not survive a restart",
             details: &["was deleted"],
             logs: &[(Follower, "ERROR*run `lockc backup` now")],
-            ..WHOLE
+            ..FOLLOWER_OUT
         },
         async |site| {
             site.remove(Follower).await;
