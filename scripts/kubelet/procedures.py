@@ -48,20 +48,23 @@ def operate(site: Site) -> Iterator[str]:
         path = f"/api/v1/namespaces/{site.namespace}/pods/{pod}/eviction"
         return site.shell(f"kubectl create --raw {path} -f - 2>&1 <<<'{json.dumps(eviction)}' || :")
 
+    before = site.pod_ids()
     assert "Success" in evict("lockd-1")
     assert "TooManyRequests" in evict("lockd-2")
-    site.wait_until_available(2)
+    wait_until("the pod is replaced", lambda: site.pod_ids() - before)
     site.wait_until_whole()
 
     yield "replace a lost volume"
     volume = site.get("pvc/data-lockd-2", ".spec.volumeName")
-    site.follow("kubectl delete pvc data-lockd-2 --wait=false")
+    site.follow("members remove lockd-2", "kubectl delete pvc data-lockd-2 --wait=false")
     site.wait_until_whole()
     assert site.get("pvc/data-lockd-2", ".spec.volumeName") != volume
 
     yield "renew the certificates, and restart the members"
     before = site.pod_ids()
+    secret = site.get("secret/lockd-tls", ".data")
     site.follow("lockc cert renew", UPDATE_SECRET, RESTART)
+    assert site.get("secret/lockd-tls", ".data") != secret
     site.wait_until_whole()
     assert not before & site.pod_ids()
     site.expect_undisturbed_clients()
@@ -80,21 +83,31 @@ def operate(site: Site) -> Iterator[str]:
 
 
 def resize(site: Site) -> Iterator[str]:
-    def apply(count: int) -> None:
-        servers = ",".join(f"lockd-{it}.lockd:5100" for it in range(count))
+    def set_replicas(count: int) -> None:
         site.edit(MANIFEST, r"replicas: \d", f"replicas: {count}")
+        site.kubectl("apply", f"--filename={MANIFEST}")
+
+    def list_servers(count: int) -> None:
+        servers = ",".join(f"lockd-{it}.lockd:5100" for it in range(count))
         site.edit(MANIFEST, r"value: lockd-0.*", f"value: {servers}")
         site.kubectl("apply", f"--filename={MANIFEST}")
         site.kubectl("rollout", "status", "statefulset", "lockd")
-        site.wait_until_whole(count)
 
     yield "grow to five members"
     install(site)
-    site.follow("lockc cert server", UPDATE_SECRET, "--replicas 5")
-    apply(5)
+    site.follow("lockc cert server", UPDATE_SECRET)
+    set_replicas(5)
+    site.follow("lockd-4; do\n    until")
+    list_servers(5)
+    site.wait_until_whole(5)
+
     yield "return to three"
+    list_servers(3)
+    site.wait_until_available(5)
     site.follow("members remove lockd-4")
-    apply(3)
+    set_replicas(3)
+    site.follow("delete pvc data-lockd-3")
+    site.wait_until_whole()
 
 
 def upgrade(site: Site) -> Iterator[str]:
@@ -169,10 +182,10 @@ def hang(site: Site, hangs: int) -> Iterator[str]:
     [_, distant] = site.clients
     for turn in range(hangs):
         yield f"the leader hangs under young holders of another namespace, {turn + 1} of {hangs}"
-        servers = site.wait_until_whole()["servers"]
-        [leader] = [it["address"].split(".")[0] for it in servers if it["role"] == "leader"]
         distant.hold({f"young-{it}": f"app/young/{it}" for it in range(HOLDERS)})
         wait_until("all hold their locks", lambda: len(distant.events()) == 1 + HOLDERS)
+        servers = site.wait_until_whole()["servers"]
+        [leader] = [it["address"].split(".")[0] for it in servers if it["role"] == "leader"]
         site.signal(leader, "STOP")
         time.sleep(LEASE_SECONDS + 2)
         site.signal(leader, "CONT")
