@@ -444,6 +444,10 @@ impl Supervisor<'_> {
         let was_lent = terminal.is_lent();
         if wants_terminal && terminal.lend(self.group) {
             self.group.send(Signal::CONT);
+            // SIGCONT discards a SIGTSTP that has reached the command while it was stopped.
+            if for_job {
+                self.group.send(Signal::TSTP);
+            }
         } else if by != Signal::STOP.as_raw() || was_lent || for_job {
             terminal.take_back();
             // Stopping by SIGTTIN tells the process that controls the terminal, such as the shell,

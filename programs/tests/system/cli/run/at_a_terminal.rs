@@ -155,6 +155,23 @@ async fn ctrl_z_suspends_a_command_and_it_goes_on_in_the_foreground() {
     }
 }
 
+/// The trap holds the stop back until the command reads, which otherwise takes a coincidence.
+#[tokio::test]
+async fn ctrl_z_suspends_a_command_that_asks_for_the_terminal_at_that_moment() {
+    let fixture = Fixture::new().await;
+    let mut shell = Shell::start(&fixture).await;
+    shell
+        .runs(
+            "trap late=1 TSTP; echo re\"\"ady; until [ $late ]; do :; done; trap - TSTP; \
+             read a; echo and $a $a",
+        )
+        .await;
+    shell.shows("ready").await;
+    shell.suspends().await;
+    shell.types("fg\non\n").await;
+    shell.shows("and on on").await;
+}
+
 #[tokio::test]
 async fn a_command_in_the_background_is_stopped_when_it_reads() {
     let fixture = Fixture::new().await;
