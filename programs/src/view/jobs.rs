@@ -30,6 +30,9 @@ pub(crate) struct JobsView {
 pub(crate) struct Job {
     pub(crate) name: String,
     pub(crate) last_success: LastSuccess,
+    /// Whether its lock is held without an owner, as after `lockc lock`.
+    #[serde(skip_serializing_if = "is_false")]
+    pub(crate) paused: bool,
     #[serde(serialize_with = "entries")]
     pub(crate) running: Vec<QueueEntryInfo>,
     pub(crate) waiters: u64,
@@ -60,6 +63,7 @@ impl<'a> Jobs<'a> {
     pub(crate) fn view(mut self, locks: &[LockInfo]) -> JobsView {
         for lock in locks {
             if let Some(job) = self.by_name.get_mut(lock.name.as_str()) {
+                job.paused = lock.is_unowned;
                 job.running = lock.holders().filter(|it| !it.is_left).cloned().collect();
                 job.waiters = lock.waiters;
                 job.queue = lock.queue().cloned().collect();
@@ -82,6 +86,7 @@ impl<'a> Jobs<'a> {
         let job = Job {
             name: name.to_owned(),
             last_success: LastSuccess { success, occasion },
+            paused: false,
             running: Vec::new(),
             waiters: 0,
             queue: Vec::new(),

@@ -30,7 +30,7 @@ Print JSON
 \"queue\" } ] }. \"last_success\" also has \"key\", or \"period\" (its start) and \
 \"period_seconds\"; \"session_name\" or else \"address\", if known; and \"retained_seconds\" until \
 the record ends. Times are in seconds since 1970. \"running\" and \"queue\" list sessions, as \
-\"holders\" of `ls` does";
+\"holders\" of `ls` does. A job that `lockc lock` has paused has \"paused\": true";
 
 /// The options of `lockc jobs`.
 #[derive(Debug, Args)]

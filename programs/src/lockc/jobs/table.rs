@@ -20,7 +20,11 @@ pub(super) fn jobs_table(jobs: &[Job], now: SystemTime, width: Option<usize>) ->
             format!("{} ago", roughly(age.unwrap_or_default())),
             escaped(success.by().unwrap_or("-")).to_string(),
             occasion(&job.last_success.occasion),
-            sessions(&job.running, job.running.len() as u64),
+            if job.paused {
+                "(paused)".to_owned()
+            } else {
+                sessions(&job.running, job.running.len() as u64)
+            },
             sessions(&job.queue, job.waiters),
         ]
     };
@@ -32,7 +36,11 @@ pub(super) fn jobs_table(jobs: &[Job], now: SystemTime, width: Option<usize>) ->
         Column::Shrinks("RUNNING"),
         Column::Shrinks("WAITING"),
     ];
-    table(&columns, jobs.iter().map(row).collect(), width)
+    let mut text = table(&columns, jobs.iter().map(row).collect(), width);
+    if jobs.iter().any(|it| it.paused) {
+        text.push_str("\n\nA paused job does not run until `lockc unlock JOB` resumes it.");
+    }
+    text
 }
 
 /// `v42`, or `1h from 2031-04-05T01:00:00Z`.

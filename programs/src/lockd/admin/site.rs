@@ -20,7 +20,9 @@ use lockservice::transport::Network;
 /// some microseconds, and less than a second on a badly overloaded machine.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
-const PAGE: [(&str, &str, &str); 3] = [
+const SCRIPT: &str = "text/javascript; charset=utf-8";
+
+const PAGE: [(&str, &str, &str); 5] = [
     (
         "/",
         "text/html; charset=utf-8",
@@ -31,11 +33,9 @@ const PAGE: [(&str, &str, &str); 3] = [
         "text/css; charset=utf-8",
         include_str!("page/page.css"),
     ),
-    (
-        "/page.js",
-        "text/javascript; charset=utf-8",
-        include_str!("page/page.js"),
-    ),
+    ("/page.js", SCRIPT, include_str!("page/page.js")),
+    ("/views.js", SCRIPT, include_str!("page/views.js")),
+    ("/dom.js", SCRIPT, include_str!("page/dom.js")),
 ];
 
 /// Everything that can be asked for.

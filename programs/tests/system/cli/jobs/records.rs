@@ -76,8 +76,16 @@ async fn a_row_has_the_last_success_of_a_job_and_who_runs_and_waits() {
             assert_eq!(jobs[0]["running"][0]["session_name"], "bob");
             assert_eq!(jobs[0]["queue"][0]["session_name"], "eve");
             assert_eq!(jobs[1]["last_success"]["period"], 7_200);
+            assert!(jobs[1]["paused"].is_null());
             assert!(jobs[2].is_null() && listed["truncated"].is_null());
         }
+        output(&group, "lockc lock other").await;
+        let paused = output(&group, &table.replace("db/", "other")).await;
+        let expected = "|k|(paused)|-\n\n\
+                        A paused job does not run until `lockc unlock JOB` resumes it.\n";
+        assert!(paused.ends_with(expected), "{paused}");
+        let printed = json_of(&group, "lockc jobs --json --prefix other").await;
+        assert_eq!(printed["jobs"][0]["paused"], true);
         let below = json_of(&group, "lockc jobs --json --prefix db/a/").await;
         assert_eq!(below, json!({"jobs": []}));
         let offered = output(&group, "lockc __complete -- jobs check db").await;
