@@ -109,7 +109,7 @@ const showRows = (id, rows) => {
 // readers would announce it.
 const announce = (element, text) => {
   const made = prose(text);
-  if (element.textContent !== made.textContent) element.replaceChildren(made);
+  if (element.textContent !== made.textContent) element.replaceChildren(text && made);
 };
 
 // As `announce`, for text that may have a name, whose backticks are its own.

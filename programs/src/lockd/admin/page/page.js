@@ -1,7 +1,7 @@
 // Asks the API every 2 s while the page is visible, and follows the URL.
 //
-// One rule decides whether a section is current: its last request has succeeded, and since then the
-// page has not been hidden, the server has answered, and for a section about locks, it has served.
+// One rule decides whether a section is current: its last request has succeeded, and since then it
+// has missed no turn, the server has answered, and for a section about locks, it has served.
 // Any other section keeps its rows, and is marked as old.
 
 import { byId } from "./dom.js";
@@ -16,6 +16,11 @@ let chosen = null; // the name of the open lock
 
 class Refusal extends Error {
   isRefusal = true;
+
+  constructor(status, text) {
+    super(text.trim());
+    this.status = status;
+  }
 }
 
 // Returns the answer, and the server's time. An error has a message for the operator.
@@ -23,7 +28,7 @@ const ask = async (path, timeout) => {
   const signal = AbortSignal.timeout(timeout);
   try {
     const response = await fetch(path, { signal });
-    if (!response.ok) throw new Refusal((await response.text()).trim());
+    if (!response.ok) throw new Refusal(response.status, await response.text());
     const isJson = response.headers.get("content-type")?.includes("json");
     const answer = await (isJson ? response.json() : response.text());
     return { answer, at: Date.parse(response.headers.get("date")) / 1000 };
@@ -101,10 +106,11 @@ const lock = new Source("lock", ofChosen("lock"), (it) => views.showLock(chosen 
 const lockHistory = historyIn("lock-history", ofChosen("history"));
 const ofLocks = [deadlocks, locks, jobs, history, lock, lockHistory];
 
-const isUnready = () => readiness.error?.isRefusal;
 const silence = () => (
-  ofServer.find((it) => it.error)?.error ?? (isUnready() ? null : readiness.error)
+  ofServer.find((it) => it.error)?.error ?? (readiness.error?.isRefusal ? null : readiness.error)
 );
+// The answer has a line for each server of the process, and `lockd dev` may have several.
+const isUnready = () => readiness.error?.status === 503 && !/^ready/m.test(readiness.error.message);
 const isServing = () => !isUnready() && status.current?.serves !== false;
 const obstacle = () => silence()?.message ?? (isServing() ? null : "lockd does not serve here");
 
@@ -115,7 +121,11 @@ const showFreshness = () => {
     views.showProblem(section, problem, last?.at);
   }
   views.showBanner({
-    silence: silence(), isServing: isServing(), status: status.current, search: deadlocks.current,
+    silence: silence(),
+    isServing: isServing(),
+    status: status.current,
+    // A search that fails does not end a deadlock.
+    search: obstacle() ? undefined : { ...deadlocks.last?.answer, error: deadlocks.error },
   });
 };
 
@@ -211,6 +221,7 @@ byId("close").addEventListener("click", () => {
   const inView = [...document.querySelectorAll("nav a, main :is(button, input)")].filter(isInView);
   (inView.find((it) => it.dataset.name === name) ?? inView[0])?.focus({ preventScroll: true });
 });
+byId("panel").addEventListener("keydown", ({ key }) => key === "Escape" && byId("close").click());
 byId("prefix").addEventListener("input", () => {
   window.history.replaceState(null, "", currentUrl());
   followUrl();

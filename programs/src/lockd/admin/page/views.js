@@ -94,17 +94,19 @@ const judge = ({ silence, isServing, status }) => {
   return ["broken", "NOT serving here", [...others, "lockd does not serve here."]];
 };
 
-// `status` and `search` are the current answers, if there are any. `silence` is the error of a
-// server that does not answer.
+// `status` is the current one, if there is one. `search` is the last search for deadlocks, with the
+// error of a later one. `silence` is the error of a server that does not answer.
 export const showBanner = (known) => {
   const [state, word, sentences] = judge(known);
-  const count = known.search?.deadlocks.length;
+  const { deadlocks: { length: count } = [], truncated, error } = known.search ?? {};
   byId("banner").dataset.state = count && state === "whole" ? "degraded" : state;
   announce(byId("alarm"), count ? `${count} possible deadlock${count > 1 ? "s" : ""}.` : "");
   announce(byId("verdict"), sentences.at(-1));
-  const incomplete = "The search for deadlocks was incomplete: too many locks or waiters.";
-  const messages = sentences.slice(0, -1).concat(known.search?.truncated ? incomplete : []);
-  reconcile(byId("messages"), items(messages));
+  const gaps = [
+    truncated && "The search for deadlocks was incomplete: too many locks or waiters.",
+    error && `The last search for deadlocks has failed: ${error.message}.`,
+  ];
+  reconcile(byId("messages"), items([...sentences.slice(0, -1), ...gaps.filter(Boolean)]));
   // A hidden page asks nothing, so its title must claim nothing.
   const claims = document.hidden ? [] : [count && "possible deadlock", word];
   document.title = [...claims, "lockd"].filter(Boolean).join(" - ");
@@ -210,8 +212,8 @@ export const showJobs = (answer) => {
 
 // What the rows of a lock leave out.
 const lockNotes = ({ state, truncated, waiters, queue }) => {
-  const unowned = "It has no owner and no lease, as after `lockc lock`. A job of this name is " +
-    "paused. `lockc unlock LOCK` frees the lock, and resumes the job.";
+  const unowned = "It has no owner and no lease, as after `lockc lock`. If a job has this name, " +
+    "it is paused until `lockc unlock LOCK` frees the lock.";
   const missing = waiters > queue.length
     ? `Only the first ${queue.length} of ${waiters} waiters are shown.`
     : "Some holders may not be shown.";
@@ -219,7 +221,7 @@ const lockNotes = ({ state, truncated, waiters, queue }) => {
 };
 
 export const showLock = (name, lock) => {
-  announce(noteOf("lock"), lock ? lockNotes(lock) : "");
+  announce(noteOf("lock"), lock ? lockNotes(lock) : "Asking the server.");
   if (!lock) {
     showText(byId("lock-title"), name);
     showRows("lock", []);

@@ -173,6 +173,23 @@ async fn ctrl_z_suspends_a_command_that_asks_for_the_terminal_at_that_moment() {
 }
 
 #[tokio::test]
+async fn a_ctrl_z_that_a_command_has_handled_does_not_suspend_it_at_a_later_read() {
+    let fixture = Fixture::new().await;
+    let mut shell = Shell::start(&fixture).await;
+    shell
+        .runs(
+            "trap seen=1 TSTP; echo re\"\"ady; until [ $seen ]; do :; done; trap - TSTP; \
+             sleep 1.2; echo as\"\"ks; read a; read b; echo and $a $b",
+        )
+        .await;
+    shell.shows("ready").await;
+    shell.types(CTRL_Z).await;
+    shell.shows("asks").await;
+    shell.types("so\non\n").await;
+    shell.shows("and so on").await;
+}
+
+#[tokio::test]
 async fn a_command_in_the_background_is_stopped_when_it_reads() {
     let fixture = Fixture::new().await;
     let mut shell = Shell::start(&fixture).await;
