@@ -84,6 +84,26 @@ impl Shell {
         self.shows("READY> ").await;
     }
 
+    /// Suspends a script that runs `first`, one of [`FIRST`], and lets it read in the foreground.
+    ///
+    /// The script does not read at the moment of Ctrl-Z. As with a shell's `fg`, a key press
+    /// between the loan of the terminal and the SIGCONT after it would be lost.
+    async fn suspends_and_resumes(&mut self, fixture: &Fixture, first: &str) {
+        let gate = fixture.path("gate");
+        let waits = format!("until [ -e {} ]; do :; done", gate.display());
+        self.runs(&format!(
+            "echo re\"\"ady; {first} {waits}; read b; echo and $b $b"
+        ))
+        .await;
+        self.does(first).await;
+        self.suspends().await;
+        fs::write(&gate, "").expect("a file");
+        self.types("fg\non\n").await;
+        self.shows("and on on").await;
+        self.shows("READY> ").await;
+        fs::remove_file(gate).expect("it exists");
+    }
+
     /// Waits until the command has ended, and the next one can read from the terminal.
     async fn reads(&mut self) {
         self.shows("READY> ").await;
@@ -143,15 +163,7 @@ async fn ctrl_z_suspends_a_command_and_it_goes_on_in_the_foreground() {
     let fixture = Fixture::new().await;
     let mut shell = Shell::start(&fixture).await;
     for first in FIRST {
-        shell
-            .runs(&format!("echo re\"\"ady; {first} read b; echo and $b $b"))
-            .await;
-        shell.does(first).await;
-        shell.suspends().await;
-        shell.types("fg\n").await;
-        shell.types("on\n").await;
-        shell.shows("and on on").await;
-        shell.shows("READY> ").await;
+        shell.suspends_and_resumes(&fixture, first).await;
     }
 }
 
@@ -445,9 +457,5 @@ async fn a_shell_in_a_pid_namespace_suspends_a_run() {
     let command = format!("exec {} --kill-child bash --norc -i", UNSHARE.join(" "));
     let mut shell = Shell::running(&fixture, &command);
     shell.shows("READY> ").await;
-    shell.runs("echo r\"\"eady; read a; echo b\"\"ack $a").await;
-    shell.shows("ready").await;
-    shell.suspends().await;
-    shell.types("fg\nit\n").await;
-    shell.shows("back it").await;
+    shell.suspends_and_resumes(&fixture, FIRST[0]).await;
 }
