@@ -16,7 +16,7 @@ FEATURES=("" blocking server quorum tls testkit "testkit,quorum" "server,tls")
 PUBLIC_FEATURES=blocking,quorum,testkit,tls
 
 # Those of both packages but `jemalloc`, whose C takes minutes to build even for a check.
-CHECKED_FEATURES=$PUBLIC_FEATURES,internals,otel
+CHECKED_FEATURES=$PUBLIC_FEATURES,otel
 
 # The optional features of the programs.
 EXTRAS=jemalloc,otel
@@ -72,8 +72,7 @@ check_as_root() {
 
 check_features() {
     local features
-    # Only a build with `internals` reports dead code.
-    for features in "${FEATURES[@]}" internals,tls internals,server; do
+    for features in "${FEATURES[@]}"; do
         cargo clippy --locked --package lockservice --lib --features "$features" -- -D warnings
     done
 }
@@ -364,7 +363,6 @@ nightly_rustdoc() {
 
 check_doc() {
     local -x RUSTDOCFLAGS="-D warnings"
-    # Without `internals`, so that no page links to what users cannot see.
     cargo doc --locked --no-deps --package lockservice --features "$PUBLIC_FEATURES"
     nightly_rustdoc --features "$PUBLIC_FEATURES" -- --cfg docsrs # as docs.rs does
     if grep -rlw _tls "${CARGO_TARGET_DIR:-target}/doc/lockservice" >&2; then

@@ -8,7 +8,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use lockservice::inspect::LockMode;
-use lockservice::machine::{Command, HistorySettings, Machine};
+use lockservice::internals::machine::{Command, HistorySettings, Machine};
 use lockservice::protocol::{AcquireOptions, CallId, SessionTerms};
 use lockservice::server::Limits;
 use lockservice::types::{ClientId, Lease, LockName, Seq, ServerId, SessionId, UnixTime};

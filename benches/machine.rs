@@ -6,9 +6,9 @@ use std::collections::VecDeque;
 use std::hint::black_box;
 
 use criterion::{BatchSize, BenchmarkId, Criterion, criterion_group, criterion_main};
-use lockservice::config::MAX_PAYLOAD_BYTES;
 use lockservice::inspect::LockMode;
-use lockservice::machine::{Command, Machine, Outcome, SnapshotReceiver};
+use lockservice::internals::config::MAX_PAYLOAD_BYTES;
+use lockservice::internals::machine::{Command, Machine, Outcome, SnapshotReceiver};
 use lockservice::protocol::{AcquireOptions, CallId, SessionTerms};
 use lockservice::testkit::Verb;
 use lockservice::types::{ClientId, Lease, LockName, OpNumber, Seq, ServerId, SessionId};

@@ -4,10 +4,8 @@
 //! but not to change the cluster. A follower replies with the address of the leader.
 
 mod client;
-#[cfg(feature = "internals")]
 mod command;
 mod form;
-#[cfg(feature = "internals")]
 mod search;
 
 use std::collections::BTreeMap;
@@ -16,7 +14,6 @@ use serde::{Deserialize, Serialize};
 
 pub use self::client::{Client, connect};
 pub(crate) use self::client::{ReachError, check_advertised, describe, find};
-#[cfg(feature = "internals")]
 pub use self::command::{Command, CommandError};
 pub use self::form::{FormError, Survey, form};
 use crate::service::{Refusal, kinds};

@@ -7,9 +7,8 @@
 mod changes;
 mod cycle;
 mod deadlocked;
-#[cfg(any(test, feature = "internals"))]
-#[doc(hidden)]
-pub mod samples;
+#[cfg(test)]
+pub(crate) mod samples;
 mod waits;
 
 pub use self::changes::{LockChange, LockEvent, changes};

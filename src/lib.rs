@@ -150,13 +150,6 @@
 // docs.rs sets `docsrs`, and its nightly rustdoc then shows the features that each item needs.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![warn(clippy::mod_module_files)]
-// Without `internals`, what the internal modules offer to the programs is private and unused. Whole
-// files are left out then, but a `cfg` on each accessor would only be noise. The builds with
-// `internals` keep these lints.
-#![cfg_attr(
-    not(feature = "internals"),
-    allow(dead_code, unnameable_types, unreachable_pub, unused_imports)
-)]
 
 #[cfg(feature = "blocking")]
 pub mod blocking;
@@ -175,67 +168,32 @@ pub mod types;
 #[doc(hidden)]
 pub mod service;
 
-// The modules below are public only for the programs and tests of this repository.
-#[cfg(all(feature = "quorum", feature = "internals"))]
+// What the programs and tests of this repository need beyond the API.
 #[doc(hidden)]
-pub mod administration;
-#[cfg(all(feature = "quorum", not(feature = "internals")))]
-mod administration;
-#[cfg(feature = "internals")]
-#[doc(hidden)]
-pub mod checker;
-#[cfg(all(feature = "testkit", not(feature = "internals")))]
-mod checker;
-#[cfg(feature = "internals")]
-#[doc(hidden)]
-pub mod config;
-#[cfg(not(feature = "internals"))]
-mod config;
-#[cfg(all(feature = "server", feature = "internals"))]
-#[doc(hidden)]
-pub mod descriptors;
-#[cfg(all(feature = "server", not(feature = "internals")))]
-mod descriptors;
-#[cfg(all(feature = "server", feature = "internals"))]
-#[doc(hidden)]
-pub mod engine;
-#[cfg(all(feature = "server", not(feature = "internals")))]
-mod engine;
-#[cfg(all(feature = "server", feature = "internals"))]
-#[doc(hidden)]
-pub mod machine;
-#[cfg(all(feature = "server", not(feature = "internals")))]
-mod machine;
-#[cfg(all(feature = "server", feature = "internals"))]
-#[doc(hidden)]
-pub mod metrics;
-#[cfg(all(feature = "server", not(feature = "internals")))]
-mod metrics;
-#[cfg(feature = "internals")]
-#[doc(hidden)]
-pub mod poison;
-#[cfg(not(feature = "internals"))]
-mod poison;
-#[cfg(feature = "internals")]
-#[doc(hidden)]
-pub mod rpc;
-#[cfg(not(feature = "internals"))]
-mod rpc;
-#[cfg(feature = "internals")]
-#[doc(hidden)]
-pub mod settings;
-#[cfg(not(feature = "internals"))]
-mod settings;
-#[cfg(all(feature = "_tls", feature = "internals"))]
-#[doc(hidden)]
-pub mod user_file;
-#[cfg(all(feature = "_tls", not(feature = "internals")))]
-mod user_file;
+pub mod internals;
 
+#[cfg(feature = "quorum")]
+mod administration;
+#[cfg(feature = "server")]
+mod checker;
+mod config;
+#[cfg(feature = "server")]
+mod descriptors;
+#[cfg(feature = "server")]
+mod engine;
+#[cfg(feature = "server")]
+mod machine;
+#[cfg(feature = "server")]
+mod metrics;
 mod platform;
+mod poison;
+mod rpc;
+mod settings;
 mod suspension;
 #[cfg(feature = "server")]
 mod throttle;
+#[cfg(feature = "_tls")]
+mod user_file;
 mod watched;
 
 // The client.

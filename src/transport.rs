@@ -16,7 +16,7 @@ mod redial;
 mod resolve;
 #[cfg(feature = "server")]
 mod segments;
-mod servers;
+pub(crate) mod servers;
 #[cfg_attr(
     not(feature = "server"),
     expect(dead_code, reason = "only a server asks who has connected")
@@ -29,7 +29,7 @@ mod tcp;
     not(feature = "server"),
     expect(dead_code, reason = "only a server asks who has connected")
 )]
-mod tls;
+pub(crate) mod tls;
 #[cfg(unix)]
 mod unix;
 
@@ -42,8 +42,6 @@ pub(crate) use redial::Redial;
 pub use resolve::{Resolve, SystemResolver};
 #[cfg(feature = "server")]
 pub(crate) use segments::SmallSegments;
-#[doc(hidden)]
-#[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) use servers::Fingerprint;
 pub use servers::Servers;
 #[cfg(feature = "server")]
@@ -51,17 +49,7 @@ pub(crate) use stream::Security;
 pub(crate) use stream::farewell;
 pub use stream::{Accept, Listener, Stream};
 pub use system::SystemNetwork;
-#[cfg(feature = "_tls")]
-#[doc(hidden)]
-#[cfg_attr(feature = "internals", visibility::make(pub))]
-pub(crate) use tls::AccessToken;
-#[cfg(all(feature = "_tls", feature = "internals"))]
-#[doc(hidden)]
-pub use tls::ClientCertificate;
 #[cfg(all(feature = "_tls", feature = "server"))]
-pub(crate) use tls::{Detour, names_of};
+pub(crate) use tls::{AccessToken, Detour, names_of};
 #[cfg(any(feature = "tls", feature = "tls-aws-lc-rs"))]
 pub use tls::{Tls, TlsError, TlsFiles, TlsMode};
-#[cfg(all(feature = "_tls", feature = "server", feature = "internals"))]
-#[doc(hidden)]
-pub use tls::{expiry_of_key, serial_number};

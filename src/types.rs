@@ -3,12 +3,12 @@
 //! Each is a newtype, so an op number cannot be mistaken for a sequence number. A [`LockName`] is
 //! checked when it is created, so all code can rely on its limits.
 
-mod access_token;
+pub(crate) mod access_token;
 mod client;
-mod lifetime;
+pub(crate) mod lifetime;
 mod member;
-mod pattern;
-mod record;
+pub(crate) mod pattern;
+pub(crate) mod record;
 mod server;
 mod session;
 mod text;
@@ -31,19 +31,14 @@ use uuid::Uuid;
 #[cfg(feature = "server")]
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-#[doc(hidden)]
-#[cfg_attr(feature = "internals", visibility::make(pub))]
-pub(crate) use self::access_token::{AccessTokenHash, AccessTokenHashError};
+#[cfg(any(feature = "server", feature = "_tls"))]
+pub(crate) use self::access_token::AccessTokenHash;
 pub use self::client::{ClientId, ClientPrefix, IdentityHash};
-#[doc(hidden)]
-#[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) use self::lifetime::Lifetime;
 pub use self::member::{MemberId, MemberIdError, Term};
-#[doc(hidden)]
-#[cfg_attr(feature = "internals", visibility::make(pub))]
-pub(crate) use self::pattern::{LockPattern, LockPatterns, PatternError};
-#[doc(hidden)]
-#[cfg_attr(feature = "internals", visibility::make(pub))]
+#[cfg(feature = "server")]
+pub(crate) use self::pattern::LockPattern;
+pub(crate) use self::pattern::LockPatterns;
 pub(crate) use self::record::Record;
 pub use self::server::{ServerId, ServerIdError};
 pub use self::session::{ClientAddress, Retention, RetentionError, SessionName, SessionNameError};
@@ -269,8 +264,7 @@ impl Token {
     /// The highest number above which an operator can raise tokens. It leaves 10^15 numbers below
     /// 2^53, up to which JSON parsers are exact.
     #[doc(hidden)]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) const MAX_RAISED: Self = Self(8_000_000_000_000_000);
+    pub const MAX_RAISED: Self = Self(8_000_000_000_000_000);
 
     /// The highest number to which a clock can raise tokens: a time in the year 2191. An operator
     /// can still exceed every token that was granted under such a clock.
@@ -410,8 +404,7 @@ impl View {
     /// The view that `primary` makes after this one.
     #[must_use]
     #[doc(hidden)]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) const fn next(self, primary: ServerId) -> Self {
+    pub const fn next(self, primary: ServerId) -> Self {
         Self {
             number: self.number + 1,
             primary,
@@ -421,8 +414,7 @@ impl View {
     /// The first view, made by `primary`.
     #[must_use]
     #[doc(hidden)]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) const fn first(primary: ServerId) -> Self {
+    pub const fn first(primary: ServerId) -> Self {
         Self { number: 1, primary }
     }
 }

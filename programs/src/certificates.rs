@@ -18,8 +18,9 @@ use uuid::Uuid;
 
 use self::issued::Issued;
 use crate::platform::disable_core_dumps;
-use lockservice::transport::{TlsFiles, expiry_of_key, serial_number};
-use lockservice::user_file::{FileError, FileKind};
+use lockservice::internals::transport::{expiry_of_key, serial_number};
+use lockservice::internals::user_file::{FileError, FileKind};
+use lockservice::transport::TlsFiles;
 
 /// How long a CA is valid.
 const CA_VALIDITY: Duration = Duration::days(10 * 365);

@@ -9,7 +9,9 @@ use crate::certificates::CertificateError;
 use crate::options::GLOBAL;
 use crate::platform::disable_core_dumps;
 use lockservice::clerk::{Clerk, ClerkBuilder};
-use lockservice::settings::{Credentials, CredentialsError, FileSetting, switch, tls_files};
+use lockservice::internals::settings::{
+    Credentials, CredentialsError, FileSetting, switch, tls_files,
+};
 use lockservice::transport::{Network, Servers, SystemNetwork, Tls, TlsError, TlsFiles};
 use lockservice::types::SessionName;
 

@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use futures::future::try_join_all;
 use tokio::task::spawn_blocking;
 
-use lockservice::config::MAX_ENTRIES_LISTED;
 use lockservice::inspect::{CycleEdge, LockInfo, deadlocks};
-use lockservice::server::SomeLocks;
+use lockservice::internals::config::MAX_ENTRIES_LISTED;
+use lockservice::internals::server::SomeLocks;
 use lockservice::types::LockName;
 
 /// How many long queues to fetch. Each takes a request, and up to 32 KiB.

@@ -7,7 +7,7 @@ use jiff::tz::Offset;
 use jiff::{SignedDuration, Timestamp};
 
 use crate::options::{self, DurationError};
-use lockservice::clerk::Remember;
+use lockservice::internals::clerk::Remember;
 
 /// The first second of the year 10000, which RFC 3339 cannot write. It also keeps milliseconds
 /// from being taken for seconds.

@@ -53,8 +53,8 @@ use super::units;
 use super::view::status::ClusterStatus;
 use super::view::table::terminal_width;
 use lockservice::clerk::ServerReport;
-use lockservice::config::CALL_TIMEOUT;
-use lockservice::service::Verb;
+use lockservice::internals::config::CALL_TIMEOUT;
+use lockservice::internals::service::Verb;
 use lockservice::types::LockName;
 
 /// Notes how this program was started. Call it before `main`, when Rust has changed nothing yet.

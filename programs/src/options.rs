@@ -6,7 +6,9 @@ use clap::{Args, Command};
 use clap_complete::Shell;
 
 use super::output::answer::{self, Unwritten};
-pub(super) use lockservice::settings::{DurationError, address, duration, servers, span};
+pub(super) use lockservice::internals::settings::{
+    DurationError, address, duration, servers, span,
+};
 use lockservice::transport::Servers;
 use lockservice::types::{Lease, LeaseError, Token};
 

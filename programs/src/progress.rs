@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle, TermLike};
-use lockservice::poison::locked;
+use lockservice::internals::poison::locked;
 use rustix::termios::tcgetwinsize;
 
 use crate::output::stderr;

@@ -8,7 +8,8 @@
 use serde::{Deserialize, Serialize};
 
 use lockservice::inspect::{EndedGrant, GrantEnd, LockInfo};
-use lockservice::types::{ClientAddress, Lifetime, LockName, SessionName, Token, UnixTime};
+use lockservice::internals::types::Lifetime;
+use lockservice::types::{ClientAddress, LockName, SessionName, Token, UnixTime};
 
 /// How the session of an imported record is named: this text, the time, and who ran the job.
 const IMPORTED: &str = "imported success of ";

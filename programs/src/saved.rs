@@ -18,9 +18,10 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::backup::Backup;
 use self::backup::{Retained, VERSION};
 use crate::records::{Success, split};
-use lockservice::server::{HolderConflict, SavedHolder, SavedState};
-use lockservice::types::{ClientAddress, Lifetime, LockName, SessionName, Token, UnixTime};
-use lockservice::user_file::{FileError, FileKind};
+use lockservice::internals::engine::{HolderConflict, SavedHolder, SavedState};
+use lockservice::internals::types::Lifetime;
+use lockservice::internals::user_file::{FileError, FileKind};
+use lockservice::types::{ClientAddress, LockName, SessionName, Token, UnixTime};
 
 /// What an export loses by rounding down its date and the time left. A record must not end early.
 const ROUNDING_SECONDS: u64 = 2;

@@ -5,7 +5,7 @@ use std::os::fd::RawFd;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 
-use lockservice::poison::locked;
+use lockservice::internals::poison::locked;
 use pyo3::IntoPyObjectExt as _;
 use pyo3::prelude::*;
 use tokio::sync::oneshot;

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::sync::Mutex;
 
 use lockservice::inspect::EndedGrant;
-use lockservice::poison::locked;
+use lockservice::internals::poison::locked;
 use lockservice::types::Lease;
 use lockservice::{ClerkBuilder, ConnectError, InspectError, LockMode, QueueEntryInfo, Ticket};
 use pyo3::prelude::*;

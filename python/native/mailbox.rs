@@ -6,7 +6,7 @@ use std::os::fd::{AsRawFd as _, RawFd};
 use std::os::unix::net::UnixStream;
 use std::sync::Mutex;
 
-use lockservice::poison::locked;
+use lockservice::internals::poison::locked;
 
 /// A queue with a file descriptor that is readable while there are items, and at times without any.
 pub(crate) struct Mailbox<T> {

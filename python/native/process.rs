@@ -17,7 +17,7 @@ use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 use std::{io, iter, mem, thread};
 
-use lockservice::poison::locked;
+use lockservice::internals::poison::locked;
 use pyo3::prelude::*;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::watch;

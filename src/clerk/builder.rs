@@ -61,8 +61,7 @@ impl Clerk {
 
     /// Connects a lazy clerk within `limit`, or within its timeout if that is shorter.
     #[doc(hidden)]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) async fn connect_within(&self, limit: Duration) -> Result<(), Unavailable> {
+    pub async fn connect_within(&self, limit: Duration) -> Result<(), Unavailable> {
         let after = limit.min(self.shared.timeout);
         let connected = self.shared.connect(TimeLimit::new(after)).await;
         connected.map_err(|error| error.unavailable(after))
@@ -180,8 +179,7 @@ impl ClerkBuilder {
 
     /// Lets the clerk use the few connections that a full server reserves for operators.
     #[doc(hidden)]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) const fn operator(mut self) -> Self {
+    pub const fn operator(mut self) -> Self {
         self.purpose = Purpose::Operator;
         self
     }

@@ -38,7 +38,6 @@ impl Clerk {
     }
 
     /// Like [`close`](Self::close), but gives up the recordings of jobs at once.
-    #[cfg(feature = "internals")]
     #[doc(hidden)]
     pub async fn close_without_recordings(self) {
         self.close_within(CLOSE_SESSION_TIMEOUT, Duration::ZERO)
@@ -46,7 +45,6 @@ impl Clerk {
     }
 
     /// Like [`close`](Self::close), but gives the release of abandoned tickets the time of a call.
-    #[cfg(feature = "internals")]
     #[doc(hidden)]
     pub async fn close_with_tickets(self) {
         let call = clamp(self.shared.timeout);

@@ -66,7 +66,6 @@ impl ClerkBuilder {
     }
 
     /// As [`from_env`](Self::from_env), with the variables that `look_up` returns.
-    #[cfg(feature = "internals")]
     #[doc(hidden)]
     pub fn from_variables(
         look_up: impl Fn(&'static str) -> Option<OsString>,

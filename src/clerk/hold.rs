@@ -16,7 +16,7 @@ pub(super) mod mutex;
 
 mod unowned;
 
-pub(super) mod once;
+pub(crate) mod once;
 pub(super) mod ticket;
 
 mod acquire;

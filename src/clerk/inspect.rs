@@ -13,7 +13,6 @@ use super::{Clerk, checked};
 use crate::config::MAX_ENTRIES_LISTED;
 use crate::inspect::WaitGraph;
 use crate::service::{Answer, LockInfo, Page, QueueEntryInfo, Refusal, Request, find_locks};
-#[cfg(feature = "internals")]
 use crate::types::SessionId;
 use crate::types::{LockName, NameError, Token};
 
@@ -129,7 +128,6 @@ impl Clerk {
     }
 
     /// Raises later tokens above a number, for `lockc raise-tokens`. It is safe to repeat.
-    #[cfg(feature = "internals")]
     #[doc(hidden)]
     pub async fn raise_tokens(&self, above: Token) -> Result<(), CallError> {
         let limit = TimeLimit::new(self.shared.timeout);
@@ -220,7 +218,6 @@ impl Clerk {
 
     /// Whether the session is open, and this clerk runs inside it. Known once the clerk has
     /// requested an owned lock.
-    #[cfg(feature = "internals")]
     #[doc(hidden)]
     #[must_use]
     pub fn is_inside(&self, session: SessionId) -> bool {
@@ -289,7 +286,6 @@ impl Clerk {
     }
 }
 
-#[cfg(feature = "internals")]
 #[doc(hidden)]
 impl Clerk {
     /// As [`list`](Self::list), for those who cannot wait for all locks: adds about `most` to

@@ -152,9 +152,8 @@ pub struct Limits {
 impl Limits {
     /// Lowers the limits that exceed the memory.
     #[doc(hidden)]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
     #[must_use]
-    pub(crate) fn within_memory(self) -> Self {
+    pub fn within_memory(self) -> Self {
         let count = |bytes, bytes_each| usize::try_from(bytes / bytes_each).unwrap_or(usize::MAX);
         Self {
             connections: self.connections.min(count(self.share(2), CONNECTION_BYTES)),

@@ -139,6 +139,7 @@ impl SavedState {
     /// # Errors
     ///
     /// [`HolderConflict`] if the lock has no room for it.
+    #[expect(clippy::missing_panics_doc, reason = "the shortest lease is valid")]
     pub fn add_retained(&mut self, holder: SavedHolder) -> Result<(), HolderConflict> {
         let machine = &mut self.machine;
         let name = holder.name;

@@ -146,7 +146,7 @@ impl Observer {
     ///
     /// Safe.
     #[cfg(all(feature = "quorum", feature = "testkit"))]
-    pub async fn record_promises(self, ledger: super::durability::Ledger) {
+    pub async fn record_promises(self, ledger: crate::engine::durability::Ledger) {
         self.started().await;
         let shared = self.shared();
         let recording = shared.and_then(|it| it.engine.record_promises(ledger));
@@ -191,7 +191,6 @@ impl Observer {
     /// # Cancel safety
     ///
     /// Safe.
-    #[cfg(feature = "internals")]
     #[doc(hidden)]
     pub async fn page(&self, prefix: &str, from: crate::service::Cursor) -> Result<Page, Refusal> {
         let page = self.request(Request::List {
@@ -226,8 +225,7 @@ impl Observer {
     ///
     /// Safe.
     #[doc(hidden)]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) async fn history(&self, scope: Scope, most: usize) -> Result<History, Refusal> {
+    pub async fn history(&self, scope: Scope, most: usize) -> Result<History, Refusal> {
         read_own_history(|request| self.request(request), scope, most).await
     }
 

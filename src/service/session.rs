@@ -36,9 +36,8 @@ pub struct SessionTerms {
 impl SessionTerms {
     /// Returns the terms of a session without a name.
     #[doc(hidden)]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
     #[must_use]
-    pub(crate) fn nameless(lease: Lease) -> Arc<Self> {
+    pub fn nameless(lease: Lease) -> Arc<Self> {
         Arc::new(Self {
             lease,
             name: None,

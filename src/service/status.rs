@@ -200,16 +200,14 @@ impl ServerStatus {
 
     /// Notes between which moments of this process the server has read its clock.
     #[doc(hidden)]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
     #[must_use]
-    pub(crate) const fn exchanged(mut self, asked: Instant, answered: Instant) -> Self {
+    pub const fn exchanged(mut self, asked: Instant, answered: Instant) -> Self {
         self.exchange = Some((asked, answered));
         self
     }
 
     /// The least and the most seconds by which its clock is ahead of `other`'s, given the round
     /// trips. `None` if one of them has not told its time.
-    #[cfg(feature = "internals")]
     #[doc(hidden)]
     #[must_use]
     pub fn clock_ahead_of(&self, other: &Self) -> Option<std::ops::RangeInclusive<f64>> {
@@ -223,11 +221,9 @@ impl ServerStatus {
     }
 }
 
-#[cfg(any(feature = "internals", feature = "server"))]
 #[doc(hidden)]
 impl ServerStatus {
     /// Returns the status of a server that has just started, for tests.
-    #[cfg(feature = "internals")]
     #[must_use]
     pub fn starting(server: ServerId) -> Self {
         Self {

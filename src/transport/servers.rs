@@ -137,8 +137,7 @@ impl Servers {
     /// Returns the fingerprint by which servers check that they have the same list.
     #[must_use]
     #[doc(hidden)]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn fingerprint(&self) -> Fingerprint {
+    pub fn fingerprint(&self) -> Fingerprint {
         Fingerprint(xxh3_64(self.to_string().as_bytes()))
     }
 }

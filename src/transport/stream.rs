@@ -100,7 +100,7 @@ impl Stream {
     }
 
     /// Wraps a connection that was accepted from a process of this user, on a simulated machine.
-    #[cfg(all(feature = "internals", feature = "server"))]
+    #[cfg(feature = "server")]
     #[doc(hidden)]
     pub fn of_user(io: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, uid: u32) -> Self {
         let security = OnceLock::from(Security::Local { uid });

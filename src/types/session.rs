@@ -75,8 +75,7 @@ impl ClientAddress {
     /// Creates a client address, truncated to [`Self::MAX_BYTES`].
     #[must_use]
     #[doc(hidden)]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn new(address: &str) -> Self {
+    pub fn new(address: &str) -> Self {
         let end = address.floor_char_boundary(Self::MAX_BYTES);
         Self(address[..end].into())
     }

@@ -9,16 +9,15 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, UNIX_EPOCH};
 
-use lockservice::clerk::{
-    DialError, Occasion, Quota, Refusal, Rejection, Remember, Resource, Right,
-};
+use lockservice::clerk::{DialError, Quota, Refusal, Rejection, Resource, Right};
 use lockservice::inspect::LockMode;
-use lockservice::protocol::SessionTerms;
-use lockservice::rpc::{Purpose, RunId, dial};
-use lockservice::server::{
+use lockservice::internals::clerk::{Occasion, Remember};
+use lockservice::internals::rpc::{Purpose, RunId, dial};
+use lockservice::internals::server::{
     Access, Credential, GatewayClient, GatewayError, GatewaySession, Identity, Policy, ServerConfig,
 };
-use lockservice::service::AcquireAttributes;
+use lockservice::internals::service::AcquireAttributes;
+use lockservice::protocol::SessionTerms;
 use lockservice::testkit::wait_within;
 use lockservice::transport::{Accept, BoxFuture, Listener, Stream};
 use lockservice::types::{Lease, LockName, LockValue, ServerId, Token};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::{FutureExt as _, poll};
 use lockservice::clerk::OnceError;
-use lockservice::config::LEASE;
+use lockservice::internals::config::LEASE;
 use lockservice::{AcquireError, Clerk, GuardState, LossReason, ReleaseError, WithLockError};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};

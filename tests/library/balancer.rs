@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lockservice::administration::Command;
 use lockservice::clerk::{Obstacle, RoleName, ServerStatus};
-use lockservice::config::LONGEST_WAIT;
+use lockservice::internals::administration::Command;
+use lockservice::internals::config::LONGEST_WAIT;
 use lockservice::testkit::{Cluster, ClusterOptions, Proxy};
 use lockservice::transport::{Addr, BoxFuture, Listener, Network, Stream};
 use lockservice::{Clerk, GuardState, ServerId};

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, join_all};
 use futures::{FutureExt as _, poll};
 use lockservice::clerk::LockRequest;
-use lockservice::config::{CALL_TIMEOUT, CALLS_IN_FLIGHT, LEASE};
+use lockservice::internals::config::{CALL_TIMEOUT, CALLS_IN_FLIGHT, LEASE};
 use lockservice::{AcquireError, Clerk, Error, LockGuard, LossReason};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lockservice::clerk::OnceRequest;
-use lockservice::config::{CALL_TIMEOUT, LEASE};
+use lockservice::internals::config::{CALL_TIMEOUT, LEASE};
 use lockservice::testkit::{Pair, PairOptions, Uplink};
 use lockservice::{AcquireError, Clerk, Once, OnceError, Unavailable, blocking};
 use tokio::task::spawn_blocking;

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use lockservice::config::LEASE;
+use lockservice::internals::config::LEASE;
 use lockservice::testkit::Uplink;
 use lockservice::{Clerk, Once, OnceGuard};
 use tokio::signal::unix::SignalKind;

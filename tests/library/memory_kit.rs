@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use lockservice::clerk::status_of;
-use lockservice::rpc::{Purpose, dial};
+use lockservice::internals::rpc::{Purpose, dial};
 use lockservice::testkit::{
     Cluster, ClusterOptions, Faults, Pair, PairOptions, Proxy, Recorder, Uplink,
 };

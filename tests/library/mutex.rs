@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use futures::poll;
-use lockservice::config::{CALL_TIMEOUT, LEASE};
+use lockservice::internals::config::{CALL_TIMEOUT, LEASE};
 use lockservice::testkit::{Pair, PairOptions, wait_until};
 use lockservice::{Clerk, CohortGuard, CohortMutex, GuardState, LossReason, WithLockError};
 use tokio::runtime::Builder;

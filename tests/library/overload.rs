@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use lockservice::clerk::{Refusal, Resource};
-use lockservice::config::{LEASE, MAX_FRAME_BYTES};
+use lockservice::internals::config::{LEASE, MAX_FRAME_BYTES};
+use lockservice::internals::rpc::{Purpose, client_transport, dial, without_deadline};
 use lockservice::protocol::{LockServiceClient, SessionTerms};
-use lockservice::rpc::{Purpose, client_transport, dial, without_deadline};
 use lockservice::types::{ClientId, Lease, SessionId};
 use tarpc::client::Config;
 use tokio::time::advance;

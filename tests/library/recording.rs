@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lockservice::clerk::ClerkBuilder;
-use lockservice::config::LEASE;
+use lockservice::internals::config::LEASE;
 use lockservice::{Clerk, LossReason, OnceError};
 use tokio::time::{Instant, sleep, timeout};
 

@@ -4,8 +4,8 @@
 use std::time::{Duration, Instant};
 
 use futures::{FutureExt, SinkExt, StreamExt};
-use lockservice::rpc;
-use lockservice::rpc::ServerTransport;
+use lockservice::internals::rpc;
+use lockservice::internals::rpc::ServerTransport;
 use lockservice::transport::Stream;
 use tarpc::client::{Config, RpcError};
 use tarpc::server::{self, BaseChannel, Channel};

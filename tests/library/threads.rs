@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use lockservice::clerk::{Clerk, RoleName, ServerStatus, status};
-use lockservice::server::ServerConfig;
+use lockservice::internals::server::ServerConfig;
 use lockservice::testkit::invariants::{self, FinalState};
 use lockservice::testkit::{RecordedClerk, Recorder, wait_until};
 use lockservice::types::ServerId;

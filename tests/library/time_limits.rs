@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::join_all;
 use lockservice::clerk::{OnceError, WithLockError};
-use lockservice::config::{CALLS_IN_FLIGHT, LEASE};
+use lockservice::internals::config::{CALLS_IN_FLIGHT, LEASE};
 use lockservice::testkit::{Pair, PairOptions};
 use lockservice::{AcquireError, Clerk, Error};
 use tokio::task::JoinSet;

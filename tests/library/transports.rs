@@ -7,11 +7,10 @@ use std::time::Duration;
 use futures::future::join_all;
 use futures::{FutureExt, StreamExt};
 use lockservice::clerk::{DialError, Rejection, Versions};
-use lockservice::rpc;
-use lockservice::rpc::{GreetError, Purpose, RunId};
-use lockservice::transport::{
-    Addr, Fingerprint, Listener, MemoryNetwork, Network, Stream, SystemNetwork,
-};
+use lockservice::internals::rpc;
+use lockservice::internals::rpc::{GreetError, Purpose, RunId};
+use lockservice::internals::transport::Fingerprint;
+use lockservice::transport::{Addr, Listener, MemoryNetwork, Network, Stream, SystemNetwork};
 use lockservice::types::{ClusterId, MemberId, ServerId};
 use tarpc::client::RpcError;
 use tarpc::context;

@@ -27,7 +27,7 @@ async fn a_late_renewal_dials_another_server_and_not_the_other_name_of_the_silen
             sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(lockservice::config::LEASE, dialled)
+    timeout(lockservice::internals::config::LEASE, dialled)
         .await
         .expect("it dials");
     assert_eq!(dials(), [primary, backup + 1]);

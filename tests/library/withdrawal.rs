@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use lockservice::config::{CALLS_IN_FLIGHT, CALLS_PER_CONNECTION, LEASE};
+use lockservice::internals::config::{CALLS_IN_FLIGHT, CALLS_PER_CONNECTION, LEASE};
 use lockservice::testkit::{Pair, PairOptions, Uplink};
 use lockservice::{AcquireError, Clerk, Error};
 use tokio::time::{Instant, sleep, timeout};

@@ -7,7 +7,7 @@ use std::io;
 use std::sync::Barrier;
 use std::time::Duration;
 
-use lockservice::config::LEASE;
+use lockservice::internals::config::LEASE;
 use lockservice::testkit::{Pair, PairOptions};
 use lockservice::{Clerk, LockGuard, Token};
 use tokio::signal::unix::SignalKind;

@@ -2,7 +2,7 @@
 
 use futures::{StreamExt as _, stream};
 use lockservice::clerk::GuardState;
-use lockservice::config::CALL_WINDOW;
+use lockservice::internals::config::CALL_WINDOW;
 use lockservice::testkit::{Proxy, wait_until};
 use lockservice::{Clerk, Servers};
 use tokio::task::{spawn_blocking, yield_now};

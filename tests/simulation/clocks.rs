@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use lockservice::server::WallClock;
+use lockservice::internals::engine::WallClock;
 use lockservice::types::ServerId;
 
 /// When each run begins, in seconds since 1970.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lockservice::clerk::{Clerk, ClerkBuilder, RoleName, ServerReport, is_whole, status};
-use lockservice::config::CALL_TIMEOUT;
+use lockservice::internals::config::CALL_TIMEOUT;
 use lockservice::testkit::Recorder;
 use lockservice::testkit::invariants::FinalState;
 use lockservice::transport::{Network, Servers};

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use lockservice::clerk::{RoleName, ServerStatus, is_whole};
-use lockservice::config::LEASE;
+use lockservice::internals::config::LEASE;
 use lockservice::types::ServerId;
 use lockservice::{Clerk, LockGuard, Servers};
 use tokio::time::{Instant, timeout};

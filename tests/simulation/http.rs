@@ -11,13 +11,17 @@ use std::time::{Duration, UNIX_EPOCH};
 use futures::future::select_ok;
 use futures::{FutureExt as _, TryFutureExt as _};
 use lockservice::Server;
-use lockservice::clerk::{Occasion, Refusal, Remember};
+use lockservice::clerk::Refusal;
 use lockservice::inspect::LockMode;
+use lockservice::internals::clerk::{Occasion, Remember};
+use lockservice::internals::server::{
+    Gateway, GatewayClient, GatewayError, GatewaySession, Secret,
+};
+use lockservice::internals::service::AcquireAttributes;
+use lockservice::internals::types::Record;
 use lockservice::protocol::SessionTerms;
-use lockservice::server::{Gateway, GatewayClient, GatewayError, GatewaySession, Secret};
-use lockservice::service::AcquireAttributes;
 use lockservice::transport::Stream;
-use lockservice::types::{Lease, LockName, Record, ServerId, Token};
+use lockservice::types::{Lease, LockName, ServerId, Token};
 use rustix::process::geteuid;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;

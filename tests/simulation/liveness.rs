@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lockservice::clerk::RoleName;
-use lockservice::server::simulated::LOG_BYTES;
+use lockservice::internals::engine::simulated::LOG_BYTES;
 use lockservice::types::{ServerId, Term};
 use tokio::time::timeout;
 

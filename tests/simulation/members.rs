@@ -16,11 +16,11 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::join_all;
-use lockservice::administration::{self, Client, Refused};
-use lockservice::rpc::without_deadline;
-use lockservice::server::MemberOptions;
-use lockservice::server::durability::{Ledger, Stored};
-use lockservice::server::simulated::{Fault, Names, SimulatedDisk};
+use lockservice::internals::administration::{self, Client, Refused};
+use lockservice::internals::engine::durability::{Ledger, Stored};
+use lockservice::internals::engine::simulated::{Fault, Names, SimulatedDisk};
+use lockservice::internals::rpc::without_deadline;
+use lockservice::internals::server::MemberOptions;
 use lockservice::transport::{Addr, Servers};
 use lockservice::types::{LockName, MemberId, ServerId};
 use lockservice::{Clerk, Server};

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use futures::future::join;
 use lockservice::clerk::RoleName;
-use lockservice::config::MAX_FRAME_BYTES;
 use lockservice::inspect::LockMode;
+use lockservice::internals::config::MAX_FRAME_BYTES;
+use lockservice::internals::rpc::{Purpose, client_transport, dial, without_deadline};
 use lockservice::protocol::{AcquireOptions, CallId, LockServiceClient, SessionTerms};
-use lockservice::rpc::{Purpose, client_transport, dial, without_deadline};
 use lockservice::types::{ClientId, Lease, Retention, Seq, ServerId, Term, View};
 use tokio::task::spawn_local;
 

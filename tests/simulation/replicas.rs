@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use lockservice::server::Observer;
+use lockservice::internals::server::Observer;
 use lockservice::types::{Digest, OpNumber, ServerId};
 
 use super::context::pass;

@@ -12,7 +12,7 @@ use std::task::{Context, Poll, ready};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use lockservice::poison::locked;
+use lockservice::internals::poison::locked;
 use lockservice::transport::{Accept, Addr, Listener, Network, Stream};
 use lockservice::types::ServerId;
 use rustix::process::geteuid;

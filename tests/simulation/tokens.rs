@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lockservice::Token;
-use lockservice::server::simulated::SimulatedDisk;
+use lockservice::internals::engine::simulated::SimulatedDisk;
 use turmoil::Result;
 
 use super::clocks;

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use arbitrary::{Arbitrary, Unstructured};
 use lockservice::clerk::{RoleName, ServerReport, status};
+use lockservice::internals::rpc::{Purpose, RunId, client_transport, dial};
+use lockservice::internals::server::ServerConfig;
 use lockservice::protocol::{Extensible, LockServiceClient};
-use lockservice::rpc::{Purpose, RunId, client_transport, dial};
-use lockservice::server::ServerConfig;
 use lockservice::transport::{MemoryNetwork, Network, Stream};
 use lockservice::types::ClientId;
 use lockservice::{Clerk, Server, ServerId, Servers};

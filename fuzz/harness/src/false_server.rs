@@ -2,9 +2,9 @@
 
 use arbitrary::Arbitrary;
 use lockservice::clerk::Refusal;
-use lockservice::engine::pair::protocol::{FrameAnswer, ReplicationResponse};
+use lockservice::internals::engine::pair::protocol::{FrameAnswer, ReplicationResponse};
+use lockservice::internals::rpc::{accept, greet};
 use lockservice::protocol::Opened;
-use lockservice::rpc::{accept, greet};
 use lockservice::service::Answer;
 use lockservice::transport::{Listener, Stream};
 use lockservice::types::{ServerId, View};

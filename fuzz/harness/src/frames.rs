@@ -4,10 +4,10 @@ use std::fmt::Debug;
 use std::time::{Duration, Instant};
 
 use futures::{Stream as Messages, StreamExt as _};
-use lockservice::config::{LONGEST_WAIT, MAX_FRAME_BYTES};
-use lockservice::engine::pair::protocol::{ReplicationRequest, ReplicationResponse};
-use lockservice::rpc::framing::Incoming;
-use lockservice::rpc::{client_transport, server_transport};
+use lockservice::internals::config::{LONGEST_WAIT, MAX_FRAME_BYTES};
+use lockservice::internals::engine::pair::protocol::{ReplicationRequest, ReplicationResponse};
+use lockservice::internals::rpc::framing::Incoming;
+use lockservice::internals::rpc::{client_transport, server_transport};
 use lockservice::service::{LockServiceRequest, LockServiceResponse};
 use lockservice::transport::Stream;
 use serde::Serialize;

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arbitrary::{Arbitrary, Unstructured};
-use lockservice::engine::pair::protocol::{
+use lockservice::inspect::LockMode;
+use lockservice::internals::engine::pair::protocol::{
     Frame, PeerInfo, PeerState, ReplicationRequest, StreamPurpose,
 };
-use lockservice::inspect::LockMode;
-use lockservice::machine::Command;
+use lockservice::internals::machine::Command;
+use lockservice::internals::service::{AcquireAttributes, Verb};
 use lockservice::protocol::{AcquireOptions, CallId, Cursor, Revision, SessionTerms};
-use lockservice::service::{AcquireAttributes, LockServiceRequest, Request, Verb};
+use lockservice::service::{LockServiceRequest, Request};
 use lockservice::types::{
     ClientAddress, ClientId, ClusterId, Digest, Lease, LockName, LockValue, OpNumber, Retention,
     Seq, ServerId, SessionId, SessionName, Token, UnixTime, View,

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use lockservice::clerk::Right;
-use lockservice::server::Credential;
+use lockservice::internals::server::Credential;
 use lockservice_programs::access::{PolicyFile, PolicyFileError};
 
 /// Checks that the rules in a policy file and the server's policy grant the same rights, and that a

@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use lockservice::clerk::{DialError, Versions};
-use lockservice::rpc::{GreetError, Purpose, dial, greet};
+use lockservice::internals::rpc::{GreetError, Purpose, dial, greet};
 use lockservice::transport::{Addr, Listener, Network, Stream};
 use lockservice::types::ServerId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};

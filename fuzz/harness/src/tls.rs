@@ -6,8 +6,9 @@ use std::task::{Context, Poll};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use lockservice::rpc::greet;
-use lockservice::transport::{Accept, AccessToken, Addr, Listener, Network, Stream, Tls, TlsFiles};
+use lockservice::internals::rpc::greet;
+use lockservice::internals::transport::AccessToken;
+use lockservice::transport::{Accept, Addr, Listener, Network, Stream, Tls, TlsFiles};
 use rcgen::{CertificateParams, KeyPair};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 

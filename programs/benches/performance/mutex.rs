@@ -22,7 +22,7 @@ const LEAD_TIME: Duration = Duration::from_millis(300);
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
     /// How long each holder computes
-    #[arg(long, value_delimiter = ',', value_parser = lockservice::settings::span)]
+    #[arg(long, value_delimiter = ',', value_parser = lockservice::internals::settings::span)]
     #[arg(default_value = "0s,200us,1ms")]
     work: Vec<Duration>,
 }

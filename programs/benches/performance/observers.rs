@@ -39,7 +39,7 @@ enum Figure {
 }
 
 pub(crate) async fn measure(common: &Common, options: &Options) {
-    lockservice::descriptors::raise_limit();
+    lockservice::internals::descriptors::raise_limit();
     let wants = |figure| options.only.contains(&figure);
     let (observers, locks) = common.scale((1_000, 1_000_000), (10, 1_000));
     let observers = options.observers.unwrap_or(observers);

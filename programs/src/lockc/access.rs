@@ -5,8 +5,10 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use lockservice::clerk::{AttemptError, DialError, Rejection, Right, ServerReport};
-use lockservice::transport::{AccessToken, TlsError};
-use lockservice::types::{AccessTokenHash, LockName};
+use lockservice::internals::transport::AccessToken;
+use lockservice::internals::types::AccessTokenHash;
+use lockservice::transport::TlsError;
+use lockservice::types::LockName;
 use uuid::Uuid;
 
 use super::lazy_client::LazyClient;

@@ -15,8 +15,8 @@ use crate::records::Success;
 use crate::saved::{self, Backup};
 use lockservice::clerk::{Clerk, Denial, Error, Unavailable};
 use lockservice::inspect::LockInfo;
+use lockservice::internals::user_file::FileKind;
 use lockservice::types::Token;
-use lockservice::user_file::FileKind;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -14,7 +14,7 @@ use lockservice::clerk::{
     DialError, Error, InspectError, Rejection, ServerAttempts, Unavailable, Watch,
 };
 use lockservice::inspect::LockChange;
-use lockservice::service::Verb;
+use lockservice::internals::service::Verb;
 use lockservice::transport::{Addr, Servers};
 use lockservice::types::LockName;
 

@@ -11,7 +11,9 @@ use crate::cluster::Cluster;
 use crate::exit::{Exit, complain};
 use crate::options;
 use crate::view::table::{Column, table, terminal_width};
-use lockservice::administration::{self, CommandError, FormError, MemberInfo, Refused, Survey};
+use lockservice::internals::administration::{
+    self, CommandError, FormError, MemberInfo, Refused, Survey,
+};
 use lockservice::transport::{Addr, Servers};
 use lockservice::types::{ClusterId, MemberId};
 

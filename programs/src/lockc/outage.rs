@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use lockservice::clerk::outage_time_left;
+use lockservice::internals::clerk::outage_time_left;
 use tokio::time::Instant;
 
 /// The times of a job that runs once.

@@ -8,7 +8,8 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::cluster::Cluster;
 use crate::recheck::recheck;
-use lockservice::clerk::{AttemptError, ServerReport, ServerStatus, advertised, status_at};
+use lockservice::clerk::{AttemptError, ServerReport, ServerStatus, status_at};
+use lockservice::internals::clerk::advertised;
 use lockservice::transport::Addr;
 use lockservice::types::ServerId;
 

@@ -6,7 +6,7 @@ use super::conclude;
 use super::lazy_client::LazyClient;
 use super::survey::{Wait, survey};
 use crate::exit::{Exit, complain};
-use lockservice::server::TokenLead;
+use lockservice::internals::server::TokenLead;
 use lockservice::types::Token;
 
 /// Why a text is not a number above which tokens can be raised.

@@ -21,7 +21,7 @@ use crate::options;
 use crate::output::answer::{self, Unwritten};
 use crate::signals::StopSignals;
 use crate::view::status::ClusterStatus;
-use lockservice::server::SomeLocks;
+use lockservice::internals::server::SomeLocks;
 
 /// The maximum number of locks that are searched for the busiest ones.
 const MAX_LOCKS: usize = 10_000;

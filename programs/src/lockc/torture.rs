@@ -33,7 +33,7 @@ use crate::cluster::Cluster;
 use crate::exit::{Exit, complain};
 use crate::progress::Progress;
 use crate::signals::StopSignals;
-use lockservice::checker::rounds::ViolationReport;
+use lockservice::internals::checker::rounds::ViolationReport;
 use lockservice::types::NameError;
 
 /// Why the answers could not be checked.

@@ -15,8 +15,8 @@ use crate::phrases::HolderName;
 use crate::platform::process_group;
 use crate::progress::Line;
 use lockservice::clerk::{Clerk, InspectError, Unavailable};
-use lockservice::config::CALL_TIMEOUT;
 use lockservice::inspect::LockInfo;
+use lockservice::internals::config::CALL_TIMEOUT;
 use lockservice::types::{ClientPrefix, LockName};
 
 /// How long a wait lasts before the message appears: most are over by then.
@@ -152,7 +152,7 @@ fn held_by(lock: &LockInfo, now: SystemTime) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockservice::inspect::samples::{free, lock, shared, unowned};
+    use lockservice::internals::inspect::{free, lock, shared, unowned};
     use lockservice::types::UnixTime;
 
     /// The id of a client in the samples.

@@ -6,7 +6,7 @@ use clap::Args;
 
 use crate::access::{PolicyFile, PolicyFileError};
 use crate::cluster::ACCESS;
-use lockservice::server::{Access, Policy};
+use lockservice::internals::server::{Access, Policy};
 use lockservice::transport::Addr;
 
 #[derive(Debug, Args)]

@@ -20,7 +20,7 @@ use super::http::{self, ListenError};
 use super::tls::check_local_admin;
 use crate::cluster::network;
 use crate::options;
-use lockservice::server::{Observer, Trust};
+use lockservice::internals::server::{Observer, Trust};
 use lockservice::transport::Addr;
 
 #[derive(Debug, Args)]

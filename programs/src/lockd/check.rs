@@ -22,7 +22,9 @@ use crate::escape::escaped;
 use crate::exit::{Exit, block_on, complain};
 use crate::output::answer;
 use crate::units;
-use lockservice::server::{BindError, DataDirState, MemberOptions};
+use lockservice::internals::engine::DataDirState;
+use lockservice::internals::server::MemberOptions;
+use lockservice::server::BindError;
 use lockservice::transport::Addr;
 
 /// Why a server would not start, or would be of no use.

@@ -4,7 +4,7 @@
 //! would not take over. So it keeps some for itself.
 
 use super::args::ServerOptions;
-use lockservice::descriptors::raise_limit;
+use lockservice::internals::descriptors::raise_limit;
 use lockservice::server::Limits;
 
 /// The descriptors that a server keeps for itself: some ten for standard streams, signals, the

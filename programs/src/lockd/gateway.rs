@@ -14,7 +14,7 @@ use self::site::Locks;
 use super::http::{self, ListenError};
 use crate::cluster::network;
 use crate::options;
-use lockservice::server::{Gateway, Trust};
+use lockservice::internals::server::{Gateway, Trust};
 use lockservice::transport::{Addr, Tls};
 
 #[derive(Debug, Args)]

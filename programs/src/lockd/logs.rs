@@ -25,7 +25,7 @@ use crate::options;
 use crate::output::{Line, file, stderr};
 use crate::view::history::GrantView;
 use lockservice::inspect::EndedGrant;
-use lockservice::server::{AUDITED, Observer};
+use lockservice::internals::server::{AUDITED, Observer};
 
 /// The default log filter. tarpc has a span for each request at `info`, and logs broken channels at
 /// `warn`, without naming them. openraft logs each step at `info`, and members that it cannot reach

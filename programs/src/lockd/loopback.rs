@@ -11,7 +11,7 @@ use futures::future::join_all;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
-use lockservice::server::{MemberOptions, ServerConfig};
+use lockservice::internals::server::{MemberOptions, ServerConfig};
 use lockservice::transport::Addr;
 
 /// How long a look-up may take.

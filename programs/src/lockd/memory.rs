@@ -2,7 +2,7 @@
 
 use bytesize::ByteSize;
 
-use lockservice::config::MIN_MEMORY;
+use lockservice::internals::config::MIN_MEMORY;
 
 /// The smallest limit that a member keeps when it is full, as `programs/tests/memory` checks. Raft
 /// needs memory of its own, which only a larger limit has to spare.

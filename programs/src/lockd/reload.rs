@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use super::access::AccessFile;
 use crate::access::PolicyFileError;
-use lockservice::metrics::Counters;
-use lockservice::server::Trust;
+use lockservice::internals::metrics::Counters;
+use lockservice::internals::server::Trust;
 use lockservice::transport::{Tls, TlsError};
 
 /// What to say about a certificate that is no longer valid after some time.

@@ -22,7 +22,9 @@ use crate::exit::{Exit, block_on, complain};
 use crate::output::answer;
 use crate::progress::Progress;
 use crate::units;
-use lockservice::server::{BindError, MemberOptions, PendingRestore, RestorePlan, TargetError};
+use lockservice::internals::engine::{PendingRestore, RestorePlan, TargetError};
+use lockservice::internals::server::MemberOptions;
+use lockservice::server::BindError;
 use lockservice::transport::Addr;
 use lockservice::types::ClusterId;
 

@@ -13,7 +13,7 @@ use sd_notify::NotifyState;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use lockservice::server::Observer;
+use lockservice::internals::server::Observer;
 
 /// How often to look whether the role has changed.
 const PERIOD: Duration = Duration::from_secs(2);

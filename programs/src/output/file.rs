@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use super::appender::{Appender, SYNC_REQUEST};
 use super::queue::{Line, Queue};
 use super::thread::WriterThread;
-use lockservice::server;
+use lockservice::internals::server;
 
 /// How long the program waits at its end for the queued lines of a file. 5 s: as long as a member
 /// waits for the last writes to its own log.

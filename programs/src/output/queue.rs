@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use std::sync::{Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
-use lockservice::poison::{locked, unpoisoned};
+use lockservice::internals::poison::{locked, unpoisoned};
 
 /// The most bytes in a queue, unless it is given more: some 8,000 log lines.
 pub(super) const MAX_BYTES: usize = 1024 * 1024;

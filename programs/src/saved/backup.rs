@@ -8,8 +8,8 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::records::{Success, split};
 use lockservice::inspect::{LockInfo, LockMode};
-use lockservice::server::SavedHolder;
-use lockservice::service::AcquireAttributes;
+use lockservice::internals::engine::SavedHolder;
+use lockservice::internals::service::AcquireAttributes;
 use lockservice::types::{ClientAddress, LockName, LockValue, SessionName, Token, UnixTime};
 
 /// The version of the backups that this release writes, and the newest that it reads.

@@ -17,7 +17,7 @@ use lockservice::clerk::{
     AttemptError, DialError, IsolationAddressStatus, MemberStatus, Obstacle, PeerStatus, RoleName,
     ServerReport, ServerStatus, is_whole, mix,
 };
-use lockservice::server::TokenLead;
+use lockservice::internals::server::TokenLead;
 
 /// The rows of the table. Each server has a column, so addresses and numbers fit into 80 columns.
 const ROWS: [&str; 10] = [

@@ -11,7 +11,7 @@ use futures::FutureExt as _;
 use futures::future::{join_all, ready};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use libtest_mimic::{Arguments, Completion, Trial};
-use lockservice::descriptors::raise_limit;
+use lockservice::internals::descriptors::raise_limit;
 use lockservice_test_support::deployment::Engine;
 use lockservice_test_support::skip::skipped;
 use lockservice_test_support::wait::Verdict;

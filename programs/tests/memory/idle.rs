@@ -1,7 +1,7 @@
 //! Members without load. What they take beyond the budget's share for the program is missing when
 //! the state is full, where it would kill a member only by chance.
 
-use lockservice::config::MIN_MEMORY;
+use lockservice::internals::config::MIN_MEMORY;
 
 use crate::fixture::Fixture;
 

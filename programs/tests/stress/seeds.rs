@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use libtest_mimic::Trial;
-use lockservice::descriptors::raise_limit;
+use lockservice::internals::descriptors::raise_limit;
 use lockservice_test_support::deployment::Engine;
 use lockservice_test_support::wait::{Verdict, ensure};
 

@@ -96,7 +96,6 @@ impl PendingReleases {
         Some((*id, ended.clone()))
     }
 
-    #[cfg(feature = "internals")]
     pub(in crate::clerk) fn is_empty(&self) -> bool {
         locked(&self.state).count == 0
     }

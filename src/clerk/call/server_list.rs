@@ -404,10 +404,6 @@ async fn keep_spares(list: Weak<ServerList>) {
 /// A pair never changes, so two addresses are all that it has. An address of another transport is
 /// left out: a remote server must not direct a client to a local socket.
 #[must_use]
-#[cfg_attr(
-    not(feature = "internals"),
-    expect(unreachable_pub, reason = "the programs use it")
-)]
 pub fn advertised(status: &ServerStatus, from: &Addr, given: usize) -> Vec<Addr> {
     if status.member.is_none() && given > 1 {
         return Vec::new();

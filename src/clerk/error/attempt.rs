@@ -88,17 +88,15 @@ impl AttemptError {
 
     /// Whether the server has no room for another connection.
     #[doc(hidden)]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
     #[must_use]
-    pub(crate) fn is_connection_limit(&self) -> bool {
+    pub fn is_connection_limit(&self) -> bool {
         matches!(self, Self::Dial(error) if **error == DialError::Rejected(Rejection::Busy))
     }
 
     /// Whether a dial has failed without an answer from a server.
     #[doc(hidden)]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
     #[must_use]
-    pub(crate) fn is_unreachable(&self) -> bool {
+    pub fn is_unreachable(&self) -> bool {
         use DialError::{Broken, NotAsked, Refused, Unreachable};
         match self {
             Self::NoConnection => true,

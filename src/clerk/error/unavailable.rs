@@ -71,9 +71,8 @@ impl Unavailable {
 
     /// Whether the servers are down or busy, rather than rejecting this client or its request.
     #[doc(hidden)]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
     #[must_use]
-    pub(crate) fn is_outage(&self) -> bool {
+    pub fn is_outage(&self) -> bool {
         match self {
             Self::Unanswered { attempts, .. } => !attempts.is_rejected_by_all(),
             _ => !self.is_permanent(),

@@ -332,7 +332,6 @@ impl LockRequest {
     }
 
     /// Limits only the wait in the queue: the servers have the clerk's whole timeout to reply.
-    #[cfg(feature = "internals")]
     #[doc(hidden)]
     pub const fn queue_timeout(mut self, timeout: Duration) -> Self {
         self.terms.limits_reply = false;

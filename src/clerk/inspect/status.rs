@@ -28,7 +28,6 @@ pub struct ServerReport {
     pub status: Result<ServerStatus, AttemptError>,
 }
 
-#[cfg(feature = "internals")]
 #[doc(hidden)]
 impl ServerReport {
     /// For tests of code that reads reports.

@@ -224,6 +224,7 @@ impl PendingRestore {
     /// # Errors
     ///
     /// [`TargetError`] if the disk fails.
+    #[expect(clippy::missing_panics_doc, reason = "the metadata has an identity")]
     pub fn finish(self) -> Result<ClusterId, TargetError> {
         let (format, bytes) = self.metadata.encode().expect("it has an identity");
         self.dir.finish(format, bytes.into()).map_err(TargetError)?;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use tempfile::TempDir;
 
 use super::{Cluster, ClusterOptions};
-use crate::server::simulated::{Names, SimulatedDisk};
-use crate::server::{BindError, MemberOptions, Server};
+use crate::engine::simulated::{Names, SimulatedDisk};
+use crate::server::{BindError, Server, member::MemberOptions};
 use crate::testkit::Reserved;
 use crate::testkit::host::Host;
 use crate::testkit::in_memory::InMemory;
@@ -58,7 +58,6 @@ impl Cluster {
     /// # Panics
     ///
     /// Unless the cluster is [in memory](ClusterOptions::memory).
-    #[cfg(feature = "internals")]
     #[doc(hidden)]
     pub fn set_sync_time(&self, time: std::time::Duration) {
         for server in self.servers().ids() {
@@ -71,7 +70,6 @@ impl Cluster {
     /// # Panics
     ///
     /// Unless the cluster is [in memory](ClusterOptions::memory).
-    #[cfg(feature = "internals")]
     #[doc(hidden)]
     pub fn set_sync_time_of(&self, server: ServerId, time: std::time::Duration) {
         let Hosting::Memory(disks) = &self.hosting else {

@@ -85,9 +85,8 @@ pub(super) const NOT_VALID_YET: &str = "is not valid before";
 impl TlsError {
     /// Whether the same files will be accepted later, or once the clock is set.
     #[doc(hidden)]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
     #[must_use]
-    pub(crate) fn is_not_valid_yet(&self) -> bool {
+    pub fn is_not_valid_yet(&self) -> bool {
         matches!(self, Self::Invalid { problem, .. } if problem.starts_with(NOT_VALID_YET))
     }
 }

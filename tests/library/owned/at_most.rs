@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use lockservice::blocking;
 use lockservice::clerk::{AcquireError, GuardState, LossReason, OnceError};
-use lockservice::config::AT_MOST_MARGIN;
+use lockservice::internals::config::AT_MOST_MARGIN;
 use lockservice::transport::Servers;
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use lockservice::config::LEASE;
 use lockservice::inspect::LockMode;
+use lockservice::internals::config::LEASE;
+use lockservice::internals::rpc::without_deadline;
 use lockservice::protocol::{
     AcquireOptions, Acquired, CallId, LockServiceClient, SessionTerms, connect,
 };
-use lockservice::rpc::without_deadline;
 use lockservice::service::Request;
 use lockservice::types::{ClientId, Lease, Retention, Seq};
 use lockservice::{Clerk, GuardState};

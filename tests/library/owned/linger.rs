@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join;
-use lockservice::administration::form;
 use lockservice::inspect::LockMode;
+use lockservice::internals::administration::form;
+use lockservice::internals::engine::simulated::SimulatedDisk;
+use lockservice::internals::rpc::without_deadline;
+use lockservice::internals::server::MemberOptions;
 use lockservice::protocol::{AcquireOptions, Acquired, CallId, SessionTerms, connect};
-use lockservice::rpc::without_deadline;
-use lockservice::server::MemberOptions;
-use lockservice::server::simulated::SimulatedDisk;
 use lockservice::transport::{Addr, MemoryNetwork};
 use lockservice::types::{ClientId, Lease, Seq};
 use lockservice::{Network, Server, ServerId, Servers};

@@ -2,7 +2,7 @@
 
 use futures::{FutureExt as _, poll};
 use lockservice::clerk::Clerk;
-use lockservice::config::CALLS_IN_FLIGHT;
+use lockservice::internals::config::CALLS_IN_FLIGHT;
 
 use super::fixture::{Engine, LONG, has_waiters};
 

@@ -1,6 +1,6 @@
 //! A job's success is recorded and found, whatever happens after the job has ended.
 
-use lockservice::config::LEASE;
+use lockservice::internals::config::LEASE;
 use lockservice::testkit::{Cluster, ClusterOptions, wait_within};
 use lockservice::{Clerk, GuardState, LossReason, Once, OnceError, OnceGuard};
 use tokio::sync::oneshot;

@@ -1,8 +1,8 @@
 //! Values and weighted permits.
 
-use lockservice::config::MAX_FRAME_BYTES;
+use lockservice::internals::config::MAX_FRAME_BYTES;
+use lockservice::internals::rpc::{Purpose, client_transport, dial};
 use lockservice::protocol::{Cursor, LockServiceClient};
-use lockservice::rpc::{Purpose, client_transport, dial};
 use lockservice::testkit::wait_within;
 use lockservice::{LockValue, SystemNetwork};
 use tarpc::{client, context};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::join_all;
-use lockservice::administration::Command;
+use lockservice::internals::administration::Command;
 use lockservice::testkit::{Cluster, ClusterOptions, Pair, PairOptions};
 use lockservice::{ServerId, Timing};
 use tokio::runtime::Builder;

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use lockservice::inspect::LockMode;
+use lockservice::internals::server::{GatewayClient, GatewayError, GatewaySession, Grant, Secret};
+use lockservice::internals::service::AcquireAttributes;
 use lockservice::protocol::SessionTerms;
-use lockservice::server::{GatewayClient, GatewayError, GatewaySession, Grant, Secret};
-use lockservice::service::AcquireAttributes;
 use lockservice::types::{Lease, LockName, Token};
 use turmoil::Result;
 

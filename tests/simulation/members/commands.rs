@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use futures::future::join;
-use lockservice::administration::{Client, Command};
-use lockservice::rpc::without_deadline;
+use lockservice::internals::administration::{Client, Command};
+use lockservice::internals::rpc::without_deadline;
 use lockservice::types::ServerId;
 
 use super::{Episode, ask_leader};

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use lockservice::Clerk;
-use lockservice::server::durability::Installation;
-use lockservice::server::simulated::{Fault, SimulatedDisk};
+use lockservice::internals::engine::durability::Installation;
+use lockservice::internals::engine::simulated::{Fault, SimulatedDisk};
 use lockservice::transport::Servers;
 use lockservice::types::LockName;
 use tokio::time::timeout;

@@ -64,7 +64,7 @@ impl Options {
 }
 
 fn round(text: &str) -> Result<Duration, &'static str> {
-    let duration = lockservice::settings::span(text).ok();
+    let duration = lockservice::internals::settings::span(text).ok();
     let duration = duration.filter(|it| *it >= SHORTEST_ROUND);
     duration.ok_or("expected a duration of at least 2s")
 }

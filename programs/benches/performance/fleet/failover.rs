@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use lockservice::config::LEASE;
+use lockservice::internals::config::LEASE;
 use tokio::time::sleep;
 
 use super::hosts::Fleet;

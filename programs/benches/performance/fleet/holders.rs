@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
 
 use futures::{StreamExt as _, stream};
-use lockservice::config::LEASE_MARGIN;
+use lockservice::internals::config::LEASE_MARGIN;
 use lockservice::{Clerk, ClerkBuilder, Error, GuardState, LockGuard, Unavailable};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, BufReader, stdin};
@@ -54,7 +54,7 @@ impl Report {
 }
 
 pub(crate) async fn serve() {
-    lockservice::descriptors::raise_limit();
+    lockservice::internals::descriptors::raise_limit();
     let mut holders = Holders::default();
     let mut orders = BufReader::new(stdin()).lines();
     while let Some(order) = orders.next_line().await.expect("a pipe") {

@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
 
 use lockservice::clerk::ServerStatus;
-use lockservice::config::{LEASE, RENEWALS_IN_LEASE};
+use lockservice::internals::config::{LEASE, RENEWALS_IN_LEASE};
 use tokio::time::sleep;
 
 use self::hosts::{Fleet, HostProgram};
@@ -49,7 +49,7 @@ pub(crate) struct Options {
     addresses: Vec<Addresses>,
     /// How long `restart` waits after the servers are whole again
     #[arg(long, value_delimiter = ',', default_value = "0s")]
-    #[arg(value_parser = lockservice::settings::span)]
+    #[arg(value_parser = lockservice::internals::settings::span)]
     pause: Vec<Duration>,
     /// The servers' `--drain-timeout`
     #[arg(long)]
@@ -76,7 +76,7 @@ pub(crate) struct Options {
     #[arg(long)]
     tls: bool,
     /// The lease of the holders [default: 10s, and 30s with TLS]
-    #[arg(long, value_parser = lockservice::settings::span)]
+    #[arg(long, value_parser = lockservice::internals::settings::span)]
     lease: Option<Duration>,
     #[arg(long, hide = true)]
     isolated: bool,

@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 use futures::TryFutureExt as _;
 use futures::future::join_all;
 use lockservice::clerk::Refusal;
-use lockservice::config::{MAX_FRAME_BYTES, RENEWALS_IN_LEASE};
 use lockservice::inspect::LockMode;
+use lockservice::internals::config::{MAX_FRAME_BYTES, RENEWALS_IN_LEASE};
+use lockservice::internals::rpc::{Purpose, client_transport, dial, without_deadline};
 use lockservice::protocol::{
     AcquireOptions, Acquired, CallId, HoldingState, LockServiceClient, Revision, SessionTerms,
 };
-use lockservice::rpc::{Purpose, client_transport, dial, without_deadline};
 use lockservice::service::{Answer, Request};
 use lockservice::types::{ClientId, Lease, Seq, SessionId, View};
 use tarpc::client::{Config, RpcError};

@@ -82,7 +82,7 @@ impl Run<'_> {
 }
 
 pub(crate) async fn measure(common: &Common, options: &Options) {
-    lockservice::descriptors::raise_limit();
+    lockservice::internals::descriptors::raise_limit();
     let mut interfaces = options.interface.clone();
     interfaces.retain(|interface| {
         let checked = lines::check_installed(*interface, options);

@@ -13,7 +13,10 @@ fn the_command_line_is_sound() {
 
 #[test]
 fn the_default_timeout_is_that_of_the_library() {
-    let default = format!("default: {:?}", lockservice::config::CALL_TIMEOUT);
+    let default = format!(
+        "default: {:?}",
+        lockservice::internals::config::CALL_TIMEOUT
+    );
     assert!(help("lockc --help").contains(&default));
 }
 

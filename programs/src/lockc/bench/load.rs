@@ -12,7 +12,7 @@ use crate::cluster::Cluster;
 use crate::lockc::latency::Latencies;
 use crate::lockc::lazy_client::Failure;
 use lockservice::clerk::{Clerk, ConnectError, TryAcquired};
-use lockservice::poison::locked;
+use lockservice::internals::poison::locked;
 
 /// The load to apply.
 #[derive(Debug, Clone, Copy)]

@@ -10,7 +10,8 @@ use crate::lockc::successes::{ended_successes, retained_successes, when_and_by};
 use crate::lockc::{exit_after, print};
 use crate::records::{Success, prefix_of};
 use lockservice::clerk::{Clerk, InspectError};
-use lockservice::types::{Lifetime, UnixTime};
+use lockservice::internals::types::Lifetime;
+use lockservice::types::UnixTime;
 
 /// An exit code, and what to say after the name of the job.
 type Verdict = (Exit, String);

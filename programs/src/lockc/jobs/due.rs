@@ -10,7 +10,7 @@ use crate::lockc::once_per::{OccurrenceError, OncePer};
 use crate::lockc::schedule::{Period, Schedule};
 use crate::lockc::zone;
 use crate::records::KeyOrPeriod;
-use lockservice::clerk::{Occasion, Remember};
+use lockservice::internals::clerk::{Occasion, Remember};
 use lockservice::types::UnixTime;
 
 /// The last run whose grace has ended.

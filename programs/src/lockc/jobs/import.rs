@@ -17,8 +17,8 @@ use crate::records::Success;
 use crate::saved::{Saved, SavedFile, read_text};
 use crate::text::counted;
 use lockservice::clerk::{Clerk, Denial, Error, Unavailable};
+use lockservice::internals::user_file::FileKind;
 use lockservice::types::LockName;
-use lockservice::user_file::FileKind;
 
 /// How many records are imported at once, each in a session. 64 share the round trips and the
 /// writes to disk. After a refusal, as by a quota of sessions, the import uses the next number.

@@ -87,7 +87,7 @@ pub(in crate::lockc) fn changes_json(
 mod tests {
     use super::*;
     use lockservice::inspect::changes;
-    use lockservice::inspect::samples::{lock, unowned};
+    use lockservice::internals::inspect::{lock, unowned};
 
     #[test]
     fn people_read_a_sentence_of_each_change() {

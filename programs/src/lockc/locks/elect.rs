@@ -23,8 +23,8 @@ use crate::signals::StopSignals;
 use lockservice::clerk::{
     AcquireError, Clerk, ConnectError, GuardState, LockGuard, LossReason, ReleaseError,
 };
-use lockservice::config::MIN_RENEWAL_PAUSE;
 use lockservice::inspect::LockMode;
+use lockservice::internals::config::MIN_RENEWAL_PAUSE;
 use lockservice::types::{LockName, SessionId};
 
 /// Why this process was not elected, or lost the leadership.

@@ -10,7 +10,8 @@ use crate::escape::escaped;
 use crate::phrases::{HolderName, roughly, stamp};
 use crate::view::table::{Column, table};
 use lockservice::inspect::{LockInfo, LockMode, QueueEntryInfo};
-use lockservice::types::{ClientAddress, Lifetime, Token, UnixTime};
+use lockservice::internals::types::Lifetime;
+use lockservice::types::{ClientAddress, Token, UnixTime};
 
 /// Returns a table with a row for each holder, for a terminal with `width` columns.
 pub(in crate::lockc) fn listing_table(locks: &[LockInfo], width: Option<usize>) -> String {

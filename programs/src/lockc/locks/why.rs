@@ -82,7 +82,7 @@ mod tests {
     use super::*;
     use crate::view::locks::WhyView;
     use lockservice::inspect::LockInfo;
-    use lockservice::inspect::samples::{inside, lock, shared, unowned};
+    use lockservice::internals::inspect::{inside, lock, shared, unowned};
     use lockservice::types::UnixTime;
 
     fn graph(locks: &[LockInfo], start: &str) -> WaitGraph {

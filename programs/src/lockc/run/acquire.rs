@@ -10,7 +10,7 @@ use lockservice::clerk::{
     AcquireError, AnyRequest, Clerk, LockGuard, LockRequest, Once, OnceError, OnceGuard,
     OnceRequest,
 };
-use lockservice::types::Lifetime;
+use lockservice::internals::types::Lifetime;
 
 /// A request that can be repeated.
 pub(super) enum Wanted {

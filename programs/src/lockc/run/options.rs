@@ -17,8 +17,8 @@ use crate::lockc::once_per::OncePer;
 use crate::lockc::request::RequestOptions;
 use crate::lockc::zone;
 use crate::options::{self, DurationError};
-use lockservice::clerk::Remember;
-use lockservice::config::LEASE;
+use lockservice::internals::clerk::Remember;
+use lockservice::internals::config::LEASE;
 use lockservice::types::{LockName, Retention, RetentionError};
 
 /// The default grace is this fraction of the lease.

@@ -7,7 +7,7 @@ use super::occurrence::Occurrence;
 use super::options::RunOptions;
 use crate::exit::complain;
 use crate::text::counted;
-use lockservice::types::Lifetime;
+use lockservice::internals::types::Lifetime;
 
 /// Reports that the command has succeeded already, for its key or in its period. Warns, even with
 /// `--quiet`, if a wrong time zone seems to be the cause.

@@ -12,7 +12,7 @@ use crate::lockc::{broken, change};
 use crate::records;
 use crate::text::abridged;
 use crate::view::locks::prefix;
-use lockservice::service::Verb;
+use lockservice::internals::service::Verb;
 use lockservice::types::{LockName, LockValue, NameError, Token};
 
 /// A command, from one line of input.

@@ -3,7 +3,7 @@ use std::convert::Infallible;
 
 use super::input::MAX_LINE_BYTES;
 use super::*;
-use lockservice::service::Verb;
+use lockservice::internals::service::Verb;
 
 /// The answers to `input`, of a shell that locks in memory.
 async fn answers(input: &[u8]) -> String {

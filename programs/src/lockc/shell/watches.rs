@@ -13,8 +13,8 @@ use super::refused::{MAX_WATCHES, Refused};
 use crate::lockc::lazy_client::{Failure, LazyClient};
 use crate::lockc::locks::changes_json;
 use lockservice::clerk::Watch;
-use lockservice::config::WATCH_EVERY;
 use lockservice::inspect::LockChange;
+use lockservice::internals::config::WATCH_EVERY;
 
 /// The fewest heartbeats within a timeout.
 const HEARTBEATS_IN_TIMEOUT: u32 = 4;

@@ -116,7 +116,7 @@ mod tests {
     use super::*;
     use crate::view::status::tests::pair;
     use lockservice::inspect::deadlocks;
-    use lockservice::inspect::samples::{lock, shared};
+    use lockservice::internals::inspect::{lock, shared};
 
     #[test]
     fn a_frame_fits_any_terminal_and_says_that_rows_are_hidden() {

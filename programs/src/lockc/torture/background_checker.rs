@@ -2,8 +2,8 @@
 
 use tokio::task::{JoinHandle, spawn_blocking};
 
-use lockservice::checker::history::History;
-use lockservice::checker::rounds::{HistoryChecker, ViolationReport};
+use lockservice::internals::checker::history::History;
+use lockservice::internals::checker::rounds::{HistoryChecker, ViolationReport};
 
 type Verdict = Result<(), Box<ViolationReport>>;
 

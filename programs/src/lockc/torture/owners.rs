@@ -12,8 +12,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::options::TortureOptions;
 use crate::cluster::Cluster;
-use lockservice::checker::holders::{Granted, Holders, Wrong};
 use lockservice::clerk::{Clerk, ConnectError, GuardState, LockGuard, LossReason};
+use lockservice::internals::checker::holders::{Granted, Holders, Wrong};
 use lockservice::types::LockName;
 
 /// The longest time that a lock is held, in milliseconds.

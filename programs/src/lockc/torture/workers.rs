@@ -15,9 +15,9 @@ use super::counters::Counters;
 use super::options::TortureOptions;
 use super::workload::Workload;
 use crate::cluster::Cluster;
-use lockservice::checker::history::{History, RecordedClerk, Recorder};
 use lockservice::clerk::{CallError, Clerk, ConnectError};
-use lockservice::service::Verb;
+use lockservice::internals::checker::history::{History, RecordedClerk, Recorder};
+use lockservice::internals::service::Verb;
 use lockservice::types::LockName;
 
 /// For how long a round starts new calls.

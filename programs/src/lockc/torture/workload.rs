@@ -5,7 +5,7 @@
 use fastrand::Rng;
 use uuid::Uuid;
 
-use lockservice::service::Verb;
+use lockservice::internals::service::Verb;
 use lockservice::types::{LockName, NameError};
 
 /// The number of hot locks.

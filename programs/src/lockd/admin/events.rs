@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Mutex;
 
-use lockservice::poison::locked;
+use lockservice::internals::poison::locked;
 
 /// How many events to keep: enough for several failovers.
 const MAX_EVENTS: usize = 100;

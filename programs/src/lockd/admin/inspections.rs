@@ -26,8 +26,8 @@ use crate::view::locks::{CycleEdgeView, prefix};
 use crate::view::status::ClusterStatus;
 use lockservice::clerk::{Refusal, ServerReport, status};
 use lockservice::inspect::LockInfo;
-use lockservice::server::{Observer, SomeLocks};
-use lockservice::service::Scope;
+use lockservice::internals::server::{Observer, SomeLocks};
+use lockservice::internals::service::Scope;
 use lockservice::transport::{Network, Servers};
 use lockservice::types::{LockName, ServerId};
 

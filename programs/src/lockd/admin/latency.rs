@@ -7,9 +7,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use serde::Serialize;
 use tokio::time::{MissedTickBehavior, interval};
 
-use lockservice::metrics::MethodMetrics;
-use lockservice::poison::locked;
-use lockservice::server::Observer;
+use lockservice::internals::metrics::MethodMetrics;
+use lockservice::internals::poison::locked;
+use lockservice::internals::server::Observer;
 
 /// The length of a period.
 const PERIOD: Duration = Duration::from_secs(10);

@@ -23,7 +23,7 @@ use crate::lockd::reload::RELOADS;
 use crate::output::{file, stderr};
 use crate::view::status::role_name;
 use lockservice::clerk::{RoleName, ServerStatus};
-use lockservice::server::Observer;
+use lockservice::internals::server::Observer;
 
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";

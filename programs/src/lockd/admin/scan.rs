@@ -12,8 +12,8 @@ use crate::records::{Success, is_record};
 use crate::view::jobs::{Jobs, JobsView};
 use lockservice::clerk::Refusal;
 use lockservice::inspect::LockInfo;
+use lockservice::internals::server::{Observer, SomeLocks};
 use lockservice::protocol::Cursor;
-use lockservice::server::{Observer, SomeLocks};
 
 /// The maximum number of locks that are searched for deadlocks and for the longest queues.
 pub(super) const MAX_LOCKS_SEARCHED: usize = 20_000;

@@ -13,7 +13,7 @@ use super::{events, metrics};
 use crate::lockd::http::answer::{Answer, JSON, text, typed};
 use crate::view::status::member_state;
 use lockservice::clerk::{RoleName, ServerStatus};
-use lockservice::server::Observer;
+use lockservice::internals::server::Observer;
 use lockservice::transport::Network;
 
 /// How long a server may take to report its status before it counts as stuck. 3 s: a status takes

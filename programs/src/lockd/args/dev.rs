@@ -7,7 +7,7 @@ use clap::Args;
 
 use super::{ServerOptions, TuningOptions};
 use crate::lockd::access::AccessOptions;
-use lockservice::server::MemberOptions;
+use lockservice::internals::server::MemberOptions;
 use lockservice::transport::{Addr, Servers};
 use lockservice::types::ServerId;
 

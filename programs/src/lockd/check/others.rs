@@ -9,7 +9,7 @@ use crate::cluster::network;
 use crate::lockd::args::{Cli, ServerOptions};
 use crate::lockd::reload::TrustFiles;
 use lockservice::clerk::{ServerReport, status_at, status_of};
-use lockservice::server::MemberOptions;
+use lockservice::internals::server::MemberOptions;
 use lockservice::transport::{Network, Servers};
 use lockservice::types::{Digest, ServerId};
 

@@ -12,7 +12,7 @@ use super::settable::{Settable, SettingError};
 use crate::access::{Lines, syntax_error};
 use crate::environment::trimmed;
 use crate::options::GLOBAL;
-use lockservice::user_file::{FileError, FileKind};
+use lockservice::internals::user_file::{FileError, FileKind};
 
 /// The key that names the command.
 const ROLE: &str = "role";

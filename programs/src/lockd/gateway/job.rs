@@ -6,8 +6,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use super::failure::Failure;
 use super::parameters::{Parameters, invalid};
 use crate::jobs::{self, PeriodError};
-use lockservice::clerk::{Occasion, OnceError, Remember};
-use lockservice::types::{LockName, Record};
+use lockservice::clerk::OnceError;
+use lockservice::internals::clerk::{Occasion, Remember};
+use lockservice::internals::types::Record;
+use lockservice::types::LockName;
 
 const NO_REMEMBER: &str = "`once` requires `remember`: add `remember=forever` to never run the job \
     again for this key, or a time such as `remember=1d`";

@@ -14,9 +14,9 @@ use super::failure::Failure;
 use crate::lockd::http::Body;
 use crate::lockd::http::answer::JSON;
 use crate::options;
-use lockservice::config::LONGEST_WAIT;
 use lockservice::inspect::LockMode;
-use lockservice::service::AcquireAttributes;
+use lockservice::internals::config::LONGEST_WAIT;
+use lockservice::internals::service::AcquireAttributes;
 use lockservice::types::{Lease, LockName};
 
 const FORM: &str = "application/x-www-form-urlencoded";

@@ -9,8 +9,8 @@ use serde::Serialize;
 use crate::view::history::HistoryView;
 use crate::view::locks::{Listing, LockView};
 use lockservice::inspect::{History, LockInfo};
-use lockservice::server::SomeLocks;
-use lockservice::service::Scope;
+use lockservice::internals::server::SomeLocks;
+use lockservice::internals::service::Scope;
 use lockservice::types::LockName;
 
 /// How many locks to list, about. To see others, give a longer prefix.

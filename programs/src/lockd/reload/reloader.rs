@@ -16,7 +16,7 @@ use super::socket::ReloadSocket;
 use super::{NEXT_START, RELOADS, ReloadError, TrustFiles};
 use crate::lockd::args::Cli;
 use crate::lockd::config::{Reloaded, Running};
-use lockservice::server::AUDIT;
+use lockservice::internals::server::AUDIT;
 
 /// How often to look at the files.
 const LOOK: Duration = Duration::from_secs(10);

@@ -4,7 +4,7 @@
 use std::process::Command;
 use std::time::Duration;
 
-use lockservice::rpc::{Purpose, dial};
+use lockservice::internals::rpc::{Purpose, dial};
 use lockservice::testkit::Reserved;
 use lockservice::transport::Stream;
 use lockservice::{Network, Servers, SystemNetwork};

@@ -4,9 +4,9 @@
 
 use std::collections::BTreeSet;
 
-use lockservice::config::MAX_FRAME_BYTES;
+use lockservice::internals::config::MAX_FRAME_BYTES;
+use lockservice::internals::rpc::client_transport;
 use lockservice::protocol::LockServiceClient;
-use lockservice::rpc::client_transport;
 use lockservice::types::ClientId;
 use lockservice::{Network as _, SystemNetwork};
 use tarpc::{client, context};

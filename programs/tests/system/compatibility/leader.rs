@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _};
 use lockservice::clerk::status;
-use lockservice::config::MAX_FRAME_BYTES;
-use lockservice::engine::pair::protocol::{ReplicationRequest, ReplicationResponse};
+use lockservice::internals::config::MAX_FRAME_BYTES;
+use lockservice::internals::engine::pair::protocol::{ReplicationRequest, ReplicationResponse};
+use lockservice::internals::rpc::{client_transport, greet, open, server_transport, welcome};
+use lockservice::internals::server::{GatewayError, GatewaySession};
+use lockservice::internals::service::AcquireAttributes;
 use lockservice::protocol::SessionTerms;
-use lockservice::rpc::{client_transport, greet, open, server_transport, welcome};
-use lockservice::server::{GatewayError, GatewaySession};
-use lockservice::service::{AcquireAttributes, Answer, Detailed};
+use lockservice::service::{Answer, Detailed};
 use lockservice::transport::{BoxFuture, Listener, Stream};
 use lockservice::types::Lease;
 use lockservice::{Addr, LockMode, LockName, MemoryNetwork, Network, Server, ServerId, Servers};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use lockservice::rpc::{Purpose, dial};
+use lockservice::internals::rpc::{Purpose, dial};
 use lockservice::testkit::{Proxy, wait_until};
 use lockservice::{Clerk, Servers, SystemNetwork};
 use lockservice_test_support::testbed::Testbed;

@@ -6,13 +6,14 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use lockservice::clerk::{Clerk, DialError, Refusal, Rejection, Resource, Versions};
-use lockservice::config::CALL_WINDOW;
+use lockservice::internals::config::CALL_WINDOW;
+use lockservice::internals::rpc::{Purpose, RunId, client_transport, dial};
+use lockservice::internals::transport::Fingerprint;
 use lockservice::protocol::{CallId, LockServiceClient};
-use lockservice::rpc::{Purpose, RunId, client_transport, dial};
 use lockservice::server::Timing;
 use lockservice::service::LockServiceRequest;
 use lockservice::testkit::{Direction, Pair, PairOptions, Reserved, wait_until};
-use lockservice::transport::{Addr, Fingerprint, Servers, Stream, SystemNetwork};
+use lockservice::transport::{Addr, Servers, Stream, SystemNetwork};
 use lockservice::types::{ClientId, NameError, Seq, ServerId};
 use lockservice_test_support::launch::{Launch, wait_for_log};
 use tarpc::context::{self, Context};

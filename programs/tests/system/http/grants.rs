@@ -1,7 +1,7 @@
 //! What takes a reported grant away, and what does not.
 
 use futures::future::join_all;
-use lockservice::config::MAX_BROKEN;
+use lockservice::internals::config::MAX_BROKEN;
 use lockservice::types::Token;
 use serde_json::{Value, json};
 use tokio::time::timeout;

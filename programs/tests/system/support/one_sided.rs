@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lockservice::clerk::Clerk;
-use lockservice::config::LEASE;
+use lockservice::internals::config::LEASE;
 use lockservice::testkit::{Pair, Reserved};
 use lockservice::transport::Servers;
 use lockservice::types::ServerId;

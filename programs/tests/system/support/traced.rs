@@ -1,8 +1,8 @@
 //! A request that is part of a trace, as if its client used OpenTelemetry.
 
-use lockservice::config::MAX_FRAME_BYTES;
+use lockservice::internals::config::MAX_FRAME_BYTES;
+use lockservice::internals::rpc::{Checked, Purpose, client_transport, dial};
 use lockservice::protocol::LockServiceClient;
-use lockservice::rpc::{Checked, Purpose, client_transport, dial};
 use lockservice::transport::{Addr, SystemNetwork};
 use lockservice::types::ClientId;
 use tarpc::client::{Config, NewClient};

@@ -4,7 +4,7 @@ use std::fs;
 use std::sync::Arc;
 
 use lockservice::SystemNetwork;
-use lockservice::rpc::{Purpose, dial};
+use lockservice::internals::rpc::{Purpose, dial};
 use lockservice::testkit::{Reserved, wait_until};
 
 use super::certificates::{Identity, san};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::future::ready;
 use futures::{StreamExt as _, stream};
 use lockservice::Addr;
-use lockservice::rpc::{Purpose, dial};
+use lockservice::internals::rpc::{Purpose, dial};
 use lockservice::transport::SystemNetwork;
 use rustls::NamedGroup;
 use rustls::server::Acceptor;

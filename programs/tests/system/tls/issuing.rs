@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use lockservice::transport::serial_number;
+use lockservice::internals::transport::serial_number;
 use lockservice_test_support::launch::Launch;
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, Issuer, KeyPair};
 use serde_json::Value;

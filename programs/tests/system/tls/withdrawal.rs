@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use lockservice::rpc::{Purpose, dial};
+use lockservice::internals::rpc::{Purpose, dial};
 use lockservice::testkit::{Reserved, wait_until};
 use lockservice::{Addr, Network, SystemNetwork};
 use rcgen::CertificateParams;

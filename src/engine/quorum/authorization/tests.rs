@@ -7,8 +7,8 @@ use crate::engine::quorum::protocol::{
     Append, Candidacy, ConsensusClient, SnapshotMeta, SnapshotPart, Transfer, Unanswered, Vote,
 };
 use crate::engine::quorum::tests::fixtures::Member;
+use crate::engine::simulated::SimulatedDisk;
 use crate::rpc::{Batcher, Purpose, dial, without_deadline};
-use crate::server::simulated::SimulatedDisk;
 use crate::transport::{Addr, MemoryNetwork, Network};
 use crate::types::{MemberId, Term};
 

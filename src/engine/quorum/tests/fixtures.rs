@@ -13,9 +13,9 @@ use tracing::{Dispatch, Level};
 
 use crate::administration::{Client, connect, form};
 use crate::clerk::{Clerk, status};
+use crate::engine::simulated::SimulatedDisk;
 use crate::rpc::{Purpose, dial, without_deadline};
-use crate::server::simulated::SimulatedDisk;
-use crate::server::{MemberOptions, Server};
+use crate::server::{Server, member::MemberOptions};
 use crate::service::ServerStatus;
 use crate::testkit::wait_until;
 use crate::transport::{Addr, MemoryNetwork, Network, Servers, Stream};

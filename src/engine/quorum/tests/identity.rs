@@ -8,9 +8,9 @@ use tracing::Level;
 
 use crate::administration::Refused;
 use crate::engine::quorum::tests::fixtures::{Log, Member, TIMEOUT, cluster};
+use crate::engine::simulated::SimulatedDisk;
 use crate::rpc::{DialError, Purpose, Rejection, dial, without_deadline};
-use crate::server::simulated::SimulatedDisk;
-use crate::server::{MemberOptions, Server};
+use crate::server::{Server, member::MemberOptions};
 use crate::testkit::wait_within;
 use crate::transport::{Addr, Network};
 use crate::types::{ClusterId, MemberId};

@@ -3,7 +3,8 @@
 use super::*;
 use crate::config::{MAX_PAGE_BYTES, MAX_SHOWN_BYTES};
 use crate::machine::snapshot::tests::received;
-use crate::service::{Detailed, HasAttributes};
+use crate::service::Detailed;
+use crate::service::detailed::HasAttributes;
 use crate::types::LockValue;
 
 impl TestSession {

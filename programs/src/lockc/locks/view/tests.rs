@@ -2,7 +2,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::view::locks::{Listing, LockView};
-use lockservice::inspect::samples::{free, lock, permits, shared, unowned};
+use lockservice::internals::inspect::{free, lock, permits, shared, unowned};
 use lockservice::types::SessionName;
 
 const CLIENT_1: &str = "00000001";

@@ -7,8 +7,9 @@ use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 
 use lockservice::clerk::ServerStatus;
-use lockservice::metrics::{Histogram, Metrics};
-use lockservice::server::{IdentityUsage, Limits};
+use lockservice::internals::metrics::{Histogram, Metrics};
+use lockservice::internals::server::IdentityUsage;
+use lockservice::server::Limits;
 
 /// A server at the moment of a scrape.
 #[derive(Debug)]

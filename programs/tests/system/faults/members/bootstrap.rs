@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use assert_cmd::Command;
 use futures::future::join_all;
-use lockservice::administration::Survey;
+use lockservice::internals::administration::Survey;
 use lockservice::testkit::{Proxy, Reserved, wait_until};
 use lockservice::{Network, Servers, SystemNetwork};
 use lockservice_test_support::launch::{Launch, wait_for_log};

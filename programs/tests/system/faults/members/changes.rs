@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use lockservice::config::MAX_FRAME_BYTES;
+use lockservice::internals::config::MAX_FRAME_BYTES;
+use lockservice::internals::rpc::{Purpose, client_transport, dial, without_deadline};
 use lockservice::protocol::LockServiceClient;
-use lockservice::rpc::{Purpose, client_transport, dial, without_deadline};
 use lockservice::testkit::{Direction, Proxy, wait_until};
 use lockservice::{GuardState, SystemNetwork};
 use serde_json::Value;

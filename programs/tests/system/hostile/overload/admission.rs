@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use futures::future::{join_all, select_all};
 use lockservice::clerk::{DialError, Refusal};
-use lockservice::config::MAX_FRAME_BYTES;
 use lockservice::inspect::LockMode;
+use lockservice::internals::config::MAX_FRAME_BYTES;
+use lockservice::internals::rpc::{Purpose, client_transport, dial, without_deadline};
+use lockservice::internals::service::{Scope, WatchRequest};
 use lockservice::protocol::{AcquireOptions, CallId, LockServiceClient, SessionTerms};
-use lockservice::rpc::{Purpose, client_transport, dial, without_deadline};
-use lockservice::service::{Answer, Request, Scope, WatchRequest};
+use lockservice::service::{Answer, Request};
 use lockservice::testkit::wait_until;
 use lockservice::transport::SystemNetwork;
 use lockservice::types::{ClientId, Lease, Seq};

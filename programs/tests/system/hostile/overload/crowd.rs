@@ -3,7 +3,7 @@
 use std::fs;
 
 use futures::future::join_all;
-use lockservice::rpc::{Purpose, dial};
+use lockservice::internals::rpc::{Purpose, dial};
 use lockservice::testkit::wait_until;
 use lockservice::transport::{Stream, SystemNetwork};
 use lockservice::{Clerk, Error, LockGuard, Unavailable};

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use lockservice::clerk::{CallError, Clerk, Resource, Unavailable};
+use lockservice::internals::rpc::{Purpose, dial};
 use lockservice::protocol::Cursor;
-use lockservice::rpc::{Purpose, dial};
 use lockservice::service::LockServiceRequest;
 use lockservice::transport::{Addr, Network as _, Stream, SystemNetwork};
 use lockservice::types::ServerId;

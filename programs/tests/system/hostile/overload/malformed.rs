@@ -5,9 +5,9 @@
 
 use futures::future::join_all;
 use lockservice::clerk::Versions;
-use lockservice::config::MAX_FRAME_BYTES;
+use lockservice::internals::config::MAX_FRAME_BYTES;
+use lockservice::internals::rpc::{Purpose, RunId, client_transport, dial};
 use lockservice::protocol::LockServiceClient;
-use lockservice::rpc::{Purpose, RunId, client_transport, dial};
 use lockservice::transport::{Addr, Network as _, Stream, SystemNetwork};
 use lockservice::types::{ClientId, ServerId};
 use lockservice_fuzz_harness::{Known, message};

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use lockservice::administration::{self, Description};
 use lockservice::clerk::{DialError, Rejection};
-use lockservice::rpc::{Purpose, RunId, dial, without_deadline};
+use lockservice::internals::administration::{self, Description};
+use lockservice::internals::rpc::{Purpose, RunId, dial, without_deadline};
 use lockservice::transport::Stream;
 use lockservice::types::MemberId;
 use lockservice::{Network, ServerId, Servers, SystemNetwork};

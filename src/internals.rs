@@ -1,0 +1,107 @@
+//! What `lockd`, `lockc`, the Python package and the tests need beyond the API.
+//!
+//! Nothing here is covered by semantic versioning, and neither is a method that is hidden from the
+//! documentation. Each module below has the name of the one that its items come from.
+
+#[cfg(feature = "quorum")]
+pub mod administration {
+    pub use crate::administration::*;
+}
+
+#[cfg(feature = "server")]
+pub mod checker {
+    pub use crate::checker::{history, holders, invariants, linearizability, rounds};
+}
+
+pub mod clerk {
+    pub use crate::clerk::call::server_list::advertised;
+    pub use crate::clerk::hold::once::{Occasion, Remember, outage_time_left};
+}
+
+pub mod config {
+    pub use crate::config::*;
+}
+
+#[cfg(feature = "server")]
+pub mod descriptors {
+    pub use crate::descriptors::raise_limit;
+}
+
+#[cfg(feature = "server")]
+pub mod engine {
+    pub use crate::engine::*;
+}
+
+#[cfg(feature = "server")]
+pub mod machine {
+    pub use crate::machine::*;
+}
+
+#[cfg(feature = "server")]
+pub mod metrics {
+    pub use crate::metrics::*;
+}
+
+pub mod poison {
+    pub use crate::poison::{locked, unpoisoned};
+}
+
+pub mod rpc {
+    pub use crate::rpc::*;
+}
+
+#[cfg(feature = "server")]
+pub mod server {
+    pub use crate::server::access::{Access, IdentityUsage};
+    pub use crate::server::audit::{AUDIT, AUDITED};
+    pub use crate::server::config::ServerConfig;
+    #[cfg(feature = "_tls")]
+    pub use crate::server::gateway::{
+        Gateway, GatewayClient, GatewayConnection, GatewayError, GatewaySession, Grant, NoSecret,
+        Secret,
+    };
+    #[cfg(feature = "quorum")]
+    pub use crate::server::member::MemberOptions;
+    pub use crate::server::observer::{Observer, SomeLocks};
+    pub use crate::server::policy::{Credential, Identity, Policy, PolicyError, Rights, Role};
+    pub use crate::server::token_lead::TokenLead;
+    pub use crate::server::trust::Trust;
+}
+
+pub mod service {
+    pub use crate::service::attributes::AcquireAttributes;
+    pub use crate::service::batch::{Envelope, MAX_BATCH_REQUESTS};
+    pub use crate::service::call::Verb;
+    pub use crate::service::detailed::HasAttributes;
+    pub use crate::service::dispatch::{Dispatch, RequestHandler};
+    pub use crate::service::history::{HistoryPage, HistoryRequest};
+    pub use crate::service::kind::Kind;
+    pub use crate::service::request::EntryChange;
+    pub use crate::service::watch::{
+        EntryState, Position, ScanCursor, Scope, Update, Updates, WatchCursor, WatchRequest,
+    };
+}
+
+pub mod settings {
+    pub use crate::settings::*;
+}
+
+pub mod transport {
+    pub use crate::transport::servers::Fingerprint;
+    #[cfg(feature = "_tls")]
+    pub use crate::transport::tls::{AccessToken, ClientCertificate};
+    #[cfg(all(feature = "_tls", feature = "server"))]
+    pub use crate::transport::tls::{expiry_of_key, serial_number};
+}
+
+pub mod types {
+    pub use crate::types::access_token::{AccessTokenHash, AccessTokenHashError};
+    pub use crate::types::lifetime::Lifetime;
+    pub use crate::types::pattern::{LockPattern, LockPatterns, PatternError};
+    pub use crate::types::record::Record;
+}
+
+#[cfg(feature = "_tls")]
+pub mod user_file {
+    pub use crate::user_file::*;
+}
