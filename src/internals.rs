@@ -52,6 +52,13 @@ pub mod rpc {
 
 #[cfg(feature = "server")]
 pub mod server {
+    // The programs know an engine only through the server.
+    pub use crate::engine::WallClock;
+    #[cfg(feature = "quorum")]
+    pub use crate::engine::{
+        DataDirState, HolderConflict, PendingRestore, RestorePlan, SavedContents, SavedHolder,
+        SavedState, SourceError, TargetError, read_data_dirs,
+    };
     pub use crate::server::access::{Access, IdentityUsage};
     pub use crate::server::audit::{AUDIT, AUDITED};
     pub use crate::server::config::ServerConfig;

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::backup::Backup;
 use self::backup::{Retained, VERSION};
 use crate::records::{Success, split};
-use lockservice::internals::engine::{HolderConflict, SavedHolder, SavedState};
+use lockservice::internals::server::{HolderConflict, SavedHolder, SavedState};
 use lockservice::internals::types::Lifetime;
 use lockservice::internals::user_file::{FileError, FileKind};
 use lockservice::types::{ClientAddress, LockName, SessionName, Token, UnixTime};

@@ -95,14 +95,14 @@ struct LeasedSession {
     recordings: Count,
     /// Cancelled when its task has finished, or is gone with its runtime.
     task_ended: CancellationToken,
-    /// Cancelled when the servers have been told of its end, or nobody tells them any more.
+    /// Cancelled when its `CloseSession` is confirmed or given up.
     closed: CancellationToken,
 }
 
 impl LeasedSession {
     /// Whether the servers count a shorter lease while the session only waits. It must then confirm
     /// a grant from the queue by a renewal: see `engine/leader/sessions.rs`.
-    fn waits_briefly(&self) -> bool {
+    fn has_shorter_lease_while_queued(&self) -> bool {
         self.lease.duration > WAITER_LEASE
     }
 

@@ -84,7 +84,7 @@ impl OwnedRequest {
             | Request::Retain { .. }
             | Request::SetValue { .. }
             | Request::Show { .. }
-            | Request::ShowReleased { .. }
+            | Request::ShowWithoutAttributes { .. }
             | Request::Watch { .. } => return None,
         };
         Some(Self { session, kind })

@@ -272,7 +272,7 @@ impl From<Request> for LockServiceRequest {
                 token,
                 reason,
             },
-            Request::Show { name } | Request::ShowReleased { name } => Self::Show {
+            Request::Show { name } | Request::ShowWithoutAttributes { name } => Self::Show {
                 name: name.as_str().to_owned(),
             },
             // `visible` is not sent: the client's server fills it in from its access policy.

@@ -205,8 +205,9 @@ export class Session {
   }
 
   /**
-   * Tries for a lease. Need not be awaited. Servers that come back later give the session a whole
-   * new lease, and the next request for its locks would wait that out, so they are told then.
+   * Retries the DELETE for up to one lease. Need not be awaited. Servers that come back later give
+   * the session a whole new lease, and the next request for its locks would wait that out, so they
+   * are told then.
    */
   close(): Promise<void> {
     if (this.#closing !== undefined) return this.#closing;
@@ -226,7 +227,7 @@ export class Session {
     return this.#closing;
   }
 
-  /** Tries for a lease from its turn, unless the session has ended by then. */
+  /** Retries the release for up to one lease from its turn, unless the session has ended. */
   #release(parameters: Parameters, isFollower = false, onStall?: () => void): Promise<Reply> {
     const request = { method: "POST", path: "/v1/locks/release", parameters } as const;
     const send = () => {

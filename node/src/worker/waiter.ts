@@ -116,7 +116,7 @@ export class Waiter {
     if (this.#isConcluding) throw CONCLUDED;
   }
 
-  /** A poll of the session still leaves a few guesses, as its server may hang or refuse it. */
+  /** Keeps checking during a poll of the session, because its server may hang or refuse it. */
   #intervalAfter(waited: number): number {
     const { isPolling, isWaitingOut } = this.#session;
     const isWatched = isPolling && !isWaitingOut;

@@ -22,7 +22,7 @@ use crate::escape::escaped;
 use crate::exit::{Exit, block_on, complain};
 use crate::output::answer;
 use crate::units;
-use lockservice::internals::engine::DataDirState;
+use lockservice::internals::server::DataDirState;
 use lockservice::internals::server::MemberOptions;
 use lockservice::server::BindError;
 use lockservice::transport::Addr;

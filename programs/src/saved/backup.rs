@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::records::{Success, split};
 use lockservice::inspect::{LockInfo, LockMode};
-use lockservice::internals::engine::SavedHolder;
+use lockservice::internals::server::SavedHolder;
 use lockservice::internals::service::AcquireAttributes;
 use lockservice::types::{ClientAddress, LockName, LockValue, SessionName, Token, UnixTime};
 

@@ -29,7 +29,7 @@ impl ClosingSessions {
         Self(sessions.inspect(|it| it.begin_closing()).collect())
     }
 
-    /// Waits until the servers have been told of their ends, or nobody tells them any more.
+    /// Waits until each `CloseSession` is confirmed or given up.
     pub(in crate::clerk) async fn closed(&self) {
         for session in &self.0 {
             session.closed.cancelled().await;
@@ -45,7 +45,7 @@ impl ClosingSessions {
     pub(in crate::clerk) fn report_held(&self) {
         let alive = self.0.iter().filter(|it| it.lease.loss().is_none());
         for acquisition in alive.flat_map(|it| it.acquisitions.all()) {
-            if acquisition.has_work() && !acquisition.is_forfeited() {
+            if acquisition.has_work() && !acquisition.is_lost_except_by_close() {
                 events::lock_left_to_work(&acquisition.name);
             }
         }

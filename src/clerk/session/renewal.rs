@@ -129,7 +129,7 @@ impl Renewal<'_> {
         let notifications: Box<InView<Notifications>> = typed(answer?);
         // A grant to a ticket is confirmed by a renewal too. The ticket's lease must count from the
         // grant, because nothing renews the lease afterwards.
-        let must_confirm = session.waits_briefly() || session.kind == Kind::Ticket;
+        let must_confirm = session.has_shorter_lease_while_queued() || session.kind == Kind::Ticket;
         let is_confirmed = !must_confirm
             || notifications.answer.changes.is_empty()
             || self.keep_alive(None).await.is_ok();

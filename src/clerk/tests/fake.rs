@@ -410,7 +410,7 @@ impl Fake {
         let number = match request {
             Request::OpenSession { terms: None, .. }
             | Request::Show { .. }
-            | Request::ShowReleased { .. }
+            | Request::ShowWithoutAttributes { .. }
             | Request::IsHeld { .. }
             | Request::Watch(_)
             | Request::History(_)
@@ -524,7 +524,7 @@ impl Fake {
                 Answer::Acquired(script.acquired.pop_front().unwrap_or(granted))
             }
             Request::Holdings { from, .. } => Answer::Holdings(script.holdings(*from).into()),
-            Request::Show { name } | Request::ShowReleased { name } => {
+            Request::Show { name } | Request::ShowWithoutAttributes { name } => {
                 Answer::Lock(script.show(name).into())
             }
             Request::IsHeld { name } => Answer::Call(script.show(name).is_held()),
@@ -618,7 +618,7 @@ fn kind_of(request: &Request) -> Option<Kind> {
         Request::OpenSession { terms: None, .. }
         | Request::Call { .. }
         | Request::Break { .. }
-        | Request::ShowReleased { .. }
+        | Request::ShowWithoutAttributes { .. }
         | Request::Show { .. }
         | Request::List { .. }
         | Request::KeepAlive { .. }

@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use super::abandoned::{has_long_lease, waits_briefly_at_gateway};
+use super::abandoned::{has_long_lease, has_shorter_lease_at_gateway};
 use super::{Leader, Now};
 use crate::config::WAITER_LEASE;
 use crate::machine::{Machine, SessionInfo};
@@ -77,7 +77,7 @@ impl<T> Leader<T> {
         session: SessionId,
     ) -> Result<(), Refusal> {
         let info = owned_by(machine, client, session)?;
-        if waits_briefly_at_gateway(info) {
+        if has_shorter_lease_at_gateway(info) {
             self.note_wait(now, machine, session);
         }
         let is_known = match current_lease(machine, session, info) {
@@ -90,7 +90,7 @@ impl<T> Leader<T> {
     /// Renews a session whose call may have made it a waiter or a holder. Returns false if the call
     /// must not report a grant: the waiter's short lease has expired, which its client cannot know.
     pub(super) fn adjust_lease(&mut self, now: Now, machine: &Machine, id: &CallId) -> bool {
-        !owned_by(machine, id.client, id.session).is_ok_and(waits_briefly)
+        !owned_by(machine, id.client, id.session).is_ok_and(has_shorter_lease_while_queued)
             || self.note_seen(now, machine, id.client, id.session).is_ok()
     }
 
@@ -131,7 +131,7 @@ pub(super) fn current_lease(
     session: SessionId,
     info: SessionInfo,
 ) -> Option<Duration> {
-    if waits_briefly(info) && machine.only_waits(session) {
+    if has_shorter_lease_while_queued(info) && machine.only_waits(session) {
         return Some(WAITER_LEASE);
     }
     info.lease.map(Lease::duration)
@@ -141,7 +141,8 @@ pub(super) fn current_lease(
 /// session has a shorter lease while it waits, that one applies, because the session may become a
 /// waiter while the poll is held.
 pub(super) fn lease_for_polls(machine: &Machine, session: SessionId, lease: Lease) -> Lease {
-    let is_brief = |info| waits_briefly(info) || waits_briefly_at_gateway(info);
+    let is_brief =
+        |info| has_shorter_lease_while_queued(info) || has_shorter_lease_at_gateway(info);
     let brief = Lease::new(WAITER_LEASE).ok();
     brief
         .filter(|_| machine.session(session).is_some_and(is_brief))
@@ -149,6 +150,6 @@ pub(super) fn lease_for_polls(machine: &Machine, session: SessionId, lease: Leas
 }
 
 /// Whether the lease of a session is shorter while it only waits.
-fn waits_briefly(info: SessionInfo) -> bool {
+fn has_shorter_lease_while_queued(info: SessionInfo) -> bool {
     info.client.confirms_grants() && has_long_lease(info)
 }

@@ -377,7 +377,8 @@ fn arrows_between_modules_point_one_way() {
             "crate::"
         };
         for (number, line) in &source.lines {
-            let used = line.split(library).skip(1).map(first_word);
+            let paths = line.split(library).skip(1);
+            let used = paths.map(|it| first_word(it.trim_start_matches("internals::")));
             // Every module may use `platform` and `poison`, as it may use `std`.
             let used = used.filter(|used| !["platform", "poison"].contains(used));
             for used in used.filter(|used| used != module && !allowed.contains(used)) {

@@ -19,7 +19,7 @@ use crate::lockd::config::{Reloaded, Running};
 use lockservice::internals::server::AUDIT;
 
 /// How often to look at the files.
-const LOOK: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Keeps the servers up to date with their files.
 pub(in crate::lockd) struct Reloader<'a> {
@@ -52,13 +52,13 @@ impl<'a> Reloader<'a> {
 
     /// Reloads for as long as it is polled.
     pub(in crate::lockd) async fn run(mut self, mut socket: Option<ReloadSocket>) {
-        let mut looks = interval(LOOK);
+        let mut polls = interval(POLL_INTERVAL);
         loop {
             let hang_up = OptionFuture::from(self.hang_ups.as_mut().map(Signal::recv));
             let request = OptionFuture::from(socket.as_mut().map(ReloadSocket::accept));
             tokio::select! {
                 biased;
-                _ = looks.tick() => self.look().await,
+                _ = polls.tick() => self.look().await,
                 Some(Some(())) = hang_up => drop(self.reload_all("SIGHUP").await),
                 Some(request) = request => {
                     request.reply(&self.reload_all("`lockd reload`").await).await;
@@ -78,7 +78,7 @@ impl<'a> Reloader<'a> {
 
     /// Reads all files again on request. Returns why something that they say is not in effect.
     async fn reload_all(&mut self, cause: &str) -> Vec<String> {
-        // Whoever has asked is told of a problem again.
+        // Forget the last error, so that an explicit reload logs it again.
         self.refused = None;
         if let Some(config) = &mut self.config {
             config.problem = None;

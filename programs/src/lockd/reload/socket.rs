@@ -26,7 +26,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// How long a server waits to write its reply, or to accept again after an error. A client that
 /// does not read delays the next reload by no more than that.
-const PATIENCE: Duration = Duration::from_secs(1);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Args)]
 pub(in crate::lockd) struct ReloadOptions {
@@ -60,7 +60,7 @@ impl ReloadSocket {
         loop {
             match self.0.accept().await {
                 Ok((stream, _)) => return Request(stream),
-                Err(_) => sleep(PATIENCE).await,
+                Err(_) => sleep(WRITE_TIMEOUT).await,
             }
         }
     }
@@ -77,7 +77,7 @@ impl Request {
                 .collect()
         };
         // A client that is gone needs no reply.
-        let _ = timeout(PATIENCE, self.0.write_all(reply.as_bytes())).await;
+        let _ = timeout(WRITE_TIMEOUT, self.0.write_all(reply.as_bytes())).await;
     }
 }
 

@@ -10,7 +10,7 @@ use crate::escape::escaped;
 use crate::phrases::{roughly, stamp};
 use crate::saved::{self, FormatError, SavedFile};
 use crate::text::counted;
-use lockservice::internals::engine::{SavedState, SourceError, read_data_dirs};
+use lockservice::internals::server::{SavedState, SourceError, read_data_dirs};
 use lockservice::internals::user_file::{FileError, FileKind};
 
 /// How many locks with a long lease are named.
