@@ -183,18 +183,6 @@ test("a key without `rememberMs` is refused before any request", PATIENCE, async
   assert.deepEqual(steps, []);
 });
 
-test("an outdated member is named, and the job does not begin", PATIENCE, async (t) => {
-  const body = JSON.stringify({ error: "outdated", message: "member 2 must be upgraded" });
-  const mixed = await mock(t, { try: () => [501, body] });
-  const outcome = new Client({ urls: mixed.url }).once(
-    "job",
-    "key",
-    { ...DAY, waitMs: HOUR },
-    never,
-  );
-  await assert.rejects(outcome, { code: "unavailable", message: /"job": member 2 must be/ });
-});
-
 test("a recording outlasts the lease, unless a timeout was set", PATIENCE, async (t) => {
   let isDown = true;
   const record = () => (isDown ? refusal(503, "not_ready") : DONE);

@@ -88,7 +88,7 @@ struct LeasedSession {
     runtime: Handle,
     /// The runtime of the standby thread; none if the network is bound to one runtime.
     standby: Option<Handle>,
-    /// Has a receiver for each party that needs the task to run more often than the lease does.
+    /// Its receivers count the parties that need the task to run more often than the lease does.
     urgent: watch::Sender<()>,
     /// Its jobs that are recording their success. An expiry by the local clock closes the session
     /// at the servers only after those jobs, because closing frees the jobs' locks.

@@ -8,7 +8,6 @@ import { hasCode } from "../errors";
 import type { Terms } from "../messages";
 import { CLEANUP_MS } from "../timing";
 import type { Call } from "./failover";
-import { OutdatedError } from "./server";
 import type { Session } from "./session";
 
 type Limits = Pick<Call, "deadline" | "signal" | "wait">;
@@ -42,7 +41,7 @@ export async function waitOut(session: Session, { parameters }: Terms, limits: L
 
 /** The renewals of a waiter's session decide when the servers have been silent for too long. */
 function ignoreSilence(error: unknown): undefined {
-  if (!hasCode(error, "unavailable") || error instanceof OutdatedError) throw error;
+  if (!hasCode(error, "unavailable")) throw error;
 }
 
 async function send(session: Session, parameters: Parameters, limits: Limits) {

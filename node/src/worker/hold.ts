@@ -11,7 +11,7 @@ import { unavailable } from "./failover";
 import type { Grantee } from "./grants";
 import type { SessionPool } from "./pool";
 import { record } from "./record";
-import { LimitError, OutdatedError } from "./server";
+import { LimitError } from "./server";
 import type { Entry, Session } from "./session";
 import { CONCLUDED, Waiter } from "./waiter";
 
@@ -26,7 +26,7 @@ interface Joined {
 
 export function failure(error: unknown): Failure {
   const code = error instanceof LockError ? error.code : "unavailable";
-  const isTransient = hasCode(error, "unavailable") && !(error instanceof OutdatedError);
+  const isTransient = hasCode(error, "unavailable");
   return { type: "failed", code, message: messageOf(error), isTransient };
 }
 

@@ -65,9 +65,6 @@ export class LimitError extends Error {}
 /** The server cannot serve at present. */
 export class NotReadyError extends Error {}
 
-/** The leader refuses a job until a server is upgraded. A retry would only delay the news. */
-export class OutdatedError extends LockError {}
-
 /**
  * A server that is not ready for this long may be the only one behind a load balancer that cannot
  * serve. An ordinary election ends sooner.
@@ -211,7 +208,7 @@ function encodeForm(parameters: Parameters = {}): string {
 }
 
 function interpret(request: Request, { status, content }: Response): Body {
-  const { expects, parameters = {} } = request;
+  const { expects } = request;
   if (status === 204 && expects === undefined) return {};
   // A conflict lists the lock's whole queue, and none of its numbers is used.
   const body = parseJson(status === 409 ? content : quoteNumbers(content));
@@ -221,9 +218,6 @@ function interpret(request: Request, { status, content }: Response): Body {
     if (isPrintable && expects?.some((field) => field in body)) return body;
   } else if (typeof body.error === "string" && typeof body.message === "string") {
     if (status === 409 || status === 410 || body.error === "not_held") return body;
-    if (status === 501 && ("once" in parameters || "once_per" in parameters)) {
-      throw new OutdatedError("unavailable", body.message);
-    }
     if (status === 400) throw new LockError("invalid", body.message);
     if (status === 401 || status === 403) throw new LockError("denied", body.message);
     if (status === 429 || body.error === "overloaded") throw new LimitError(body.message);

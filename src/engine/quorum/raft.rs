@@ -50,6 +50,7 @@ use super::data_health::DataHealth;
 use super::disk::{LogWriter, Recovered, SnapshotFile, SnapshotStore};
 use super::entry::Membership;
 use super::link::{Link, LinkConfig, Links};
+use super::metadata::MetadataStore;
 use super::protocol::{
     Append, Appended, Ballot, Installed, Position, Transfer, Transferred, Unanswered, Vote,
 };
@@ -114,11 +115,12 @@ impl Consensus {
     pub(super) async fn join(
         link_config: LinkConfig,
         (log, disk): (Recovered, Arc<dyn LogWriter>),
+        metadata: Arc<MetadataStore>,
         (snapshots, health, kept_entries): (SnapshotStore, DataHealth, u64),
         driver: mpsc::Sender<FromLog>,
     ) -> Result<Self, Stopped> {
         let failed = |error: io::Error| Stopped(error.to_string());
-        let log = LogStore::new(log, disk.clone(), link_config.versions.clone()).map_err(failed)?;
+        let log = LogStore::new(log, disk.clone(), metadata).map_err(failed)?;
         let me = link_config.from;
         let timeouts = link_config.timeouts;
         let links = Links::new(link_config);
@@ -384,8 +386,8 @@ impl Consensus {
         leader: Vote,
         file: SnapshotFile,
     ) -> Result<Installed, Unanswered> {
-        // openraft would panic at a snapshot of a later term than its sender's. A deposed
-        // leader of 0.11.0, which speaks this protocol version too, can send one.
+        // openraft would panic at a snapshot of a later term than its sender's. No correct leader
+        // sends one, but a faulty peer must not stop this member.
         if file.at().term > leader.term.0 {
             return Err(Unanswered);
         }

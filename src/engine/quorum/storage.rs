@@ -156,7 +156,7 @@ impl Storage {
         }
         let me = MemberId::from(identity.disk);
         let identity = stored.identity.clone();
-        let metadata = MetadataStore::new(me, dir, stored);
+        let metadata = MetadataStore::new(dir, stored);
         Ok(Self {
             me,
             dir: MemberDir {

@@ -1,7 +1,6 @@
 //! Emulates the gateway's requests by those of a clerk, at the cost of more writes.
 //!
-//! This serves a clerk's ticket, whose calls no leader numbers. It also reads the grants if a
-//! leader of 0.14.0 declines to, as it does while a member is down whose version it does not know.
+//! This serves a clerk's ticket, whose calls no leader numbers.
 //!
 //! **Every change is a compare-and-swap.** It is sent with the number that the session's next call
 //! had at the last read, so the machine executes it only if no other call was executed since. The

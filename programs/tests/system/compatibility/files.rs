@@ -92,7 +92,7 @@ async fn assert_opens_whole(release: Release) {
     }
 }
 
-/// `scripts/upgrade` shows that 0.14.0 opens the migrated data.
+/// `scripts/upgrade` shows that the last release opens the migrated data.
 #[tokio::test]
 async fn the_first_grant_on_data_from_before_0_6_0_has_a_token_that_follows_the_clock() {
     for release in [Release::FIRST, Release::UPGRADED] {

@@ -6,7 +6,6 @@
 mod clients;
 mod files;
 mod interface;
-mod leader;
 mod release;
 mod restore;
 mod site;

@@ -102,11 +102,3 @@ fn a_record_that_is_kept_forever_costs_no_command() {
     assert_eq!(engine.expire(at(2 * forever)), []);
     assert_eq!(shown(&mut engine, 2 * forever), Some(forever));
 }
-
-/// A clerk of 0.14.0 begins no job with a long record without this answer.
-#[test]
-fn check_records_succeeds() {
-    let (mut engine, _) = Engine::new();
-    let plan = engine.plan(at(0), &Request::CheckRecords);
-    assert!(matches!(plan, Plan::Read(Ok(Answer::Done))), "{plan:?}");
-}

@@ -30,7 +30,6 @@ use crate::engine::quorum::core::Timeouts;
 use crate::engine::quorum::disk::simulated::SimulatedDisk;
 use crate::engine::quorum::disk::{LogPosition, SnapshotStore};
 use crate::engine::quorum::link::{LinkConfig, Links};
-use crate::engine::quorum::metadata::tests::store_on;
 use crate::engine::quorum::protocol::{
     Append, Appended, Ballot, Candidacy, Consensus, Installed, Position, SnapshotPart, Transfer,
     Transferred, Unanswered,
@@ -67,7 +66,6 @@ pub(super) fn link_config(network: Arc<dyn Network>) -> LinkConfig {
         addresses: Addresses::new(watch::channel(RaftState::default()).1),
         timeouts: Timeouts::new(&Timing::default()),
         relays: 0,
-        versions: store_on(&SimulatedDisk::new(1)),
     }
 }
 
