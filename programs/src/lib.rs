@@ -28,7 +28,8 @@ mod platform;
 mod progress;
 mod recheck;
 mod records;
-mod saved;
+#[doc(hidden)] // The module is public only for the fuzzer.
+pub mod saved;
 mod signals;
 mod text;
 mod units;

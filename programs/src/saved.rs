@@ -34,7 +34,7 @@ const EXPECTED: &str =
 
 /// Why a file cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum FormatError {
+pub enum FormatError {
     #[error("the file is empty")]
     Empty,
     #[error("the file is cut off")]
@@ -57,7 +57,7 @@ pub(crate) enum FormatError {
 
 /// The contents of a file.
 #[derive(Debug)]
-pub(crate) struct SavedFile {
+pub struct SavedFile {
     /// A listing has none.
     date: Option<UnixTime>,
     records: Vec<Success>,
@@ -66,7 +66,7 @@ pub(crate) struct SavedFile {
 
 /// A record to put back.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Saved {
+pub struct Saved {
     pub(crate) success: Success,
     /// The time that it has left; `None` if it has expired since the export.
     pub(crate) lifetime: Option<Lifetime>,
@@ -147,7 +147,21 @@ pub(crate) fn read_text(kind: FileKind, path: &Path) -> Result<(&Path, String), 
 
 impl SavedFile {
     /// Checks a whole file.
-    pub(crate) fn parse(text: &str) -> Result<Self, FormatError> {
+    pub fn parse(text: &str) -> Result<Self, FormatError> {
+        let (file, checksum) = Self::parse_unchecked(text)?;
+        let date = file.date.unwrap_or_default();
+        let expected = file
+            .backup
+            .as_ref()
+            .map(|it| it.checksum(date, &file.records));
+        if checksum != expected {
+            return Err(FormatError::Damaged);
+        }
+        Ok(file)
+    }
+
+    /// Checks all of a file but its checksum, which it returns.
+    pub fn parse_unchecked(text: &str) -> Result<(Self, Option<String>), FormatError> {
         let invalid = |error: serde_json::Error| match error.is_eof() {
             true if text.trim().is_empty() => FormatError::Empty,
             true => FormatError::CutOff,
@@ -173,19 +187,16 @@ impl SavedFile {
             }),
             _ => return Err(FormatError::Damaged),
         };
-        let dated = backup.as_ref().map(|it| (it, date.unwrap_or_default()));
-        if dated.map(|(backup, date)| backup.checksum(date, &records)) != file.checksum {
-            return Err(FormatError::Damaged);
-        }
-        Ok(Self {
+        let saved = Self {
             date,
             records,
             backup,
-        })
+        };
+        Ok((saved, file.checksum))
     }
 
     /// Returns the records by name, with the time that they have left at `now`.
-    pub(crate) fn into_records(self, now: UnixTime) -> Result<Vec<Saved>, FormatError> {
+    pub fn into_records(self, now: UnixTime) -> Result<Vec<Saved>, FormatError> {
         // A listing has no date. A record that ends late does less harm than one that ends early.
         let age = self.date.map_or(0, |date| now.0.saturating_sub(date.0));
         let saved = self.records.into_iter().map(|it| Saved::new(it, age));
@@ -193,7 +204,7 @@ impl SavedFile {
     }
 
     /// Returns the state at the file's date.
-    pub(crate) fn into_state(self) -> Result<SavedState, FormatError> {
+    pub fn into_state(self) -> Result<SavedState, FormatError> {
         let date = self.date.ok_or(FormatError::Undated)?;
         let backup = self
             .backup

@@ -185,6 +185,7 @@ impl Fixture {
             return Known {
                 client: id,
                 session: opened.session,
+                cluster: status.cluster.expect("it serves"),
                 view: status.view.expect("it serves"),
                 op: status.op,
             };

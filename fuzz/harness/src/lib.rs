@@ -4,15 +4,18 @@
 
 #![expect(clippy::missing_panics_doc, reason = "a panic is how a target reports")]
 
+mod backup;
 mod conversation;
 mod false_server;
 mod frames;
 mod message;
 mod policy;
 mod preface;
+mod request;
 mod text;
 mod tls;
 
+pub use self::backup::backup;
 pub use self::conversation::conversation;
 pub use self::frames::frames;
 pub use self::message::{Known, message};

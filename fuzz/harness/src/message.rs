@@ -19,6 +19,8 @@ use lockservice::types::{
 };
 use serde::Serialize;
 
+use super::request::AnyRequest;
+
 /// What any client can find out, and a hostile one may use.
 #[derive(Debug)]
 pub struct Known {
@@ -26,6 +28,8 @@ pub struct Known {
     pub client: ClientId,
     /// A session that it has opened.
     pub session: SessionId,
+    /// The id of the pair.
+    pub cluster: ClusterId,
     /// The current view.
     pub view: View,
     /// The last operation.
@@ -77,7 +81,9 @@ pub(crate) enum Method {
     SnapshotChunk(AnyView, Vec<u8>),
     Forward(AnyView, AnyOp, Vec<AnyCommand>, Option<u64>),
     Join(AnyView, AnyOp),
-    Relay(AnyCommand),
+    Relay(AnyRequest),
+    RelayBatch(Vec<AnyRequest>),
+    Batch(Vec<AnyRequest>),
     Unknown(u32, Vec<u8>),
     Acquire(AnyCall, AnyName, AnyOptions),
     Release(AnyCall, AnySeq),
@@ -319,8 +325,14 @@ impl Method {
                 view: view.view(known),
                 op: op.number(known),
             }),
-            Self::Relay(command) => encode(&Peer::Relay {
-                request: command.request(known),
+            Self::Relay(request) => encode(&Peer::Relay {
+                request: request.request(known),
+            }),
+            Self::RelayBatch(requests) => encode(&Peer::RelayBatch {
+                requests: requests.iter().map(|it| it.request(known)).collect(),
+            }),
+            Self::Batch(requests) => encode(&Client::Batch {
+                requests: requests.iter().map(|it| it.request(known)).collect(),
             }),
             Self::Unknown(method, rest) => [encode(method), rest.clone()].concat(),
         }
@@ -359,7 +371,7 @@ impl AnySession {
 }
 
 impl AnySeq {
-    fn value(&self) -> u64 {
+    pub(crate) fn value(&self) -> u64 {
         match *self {
             Self::Small(number) => number.into(),
             Self::Large(below) => u64::MAX - u64::from(below),
@@ -369,7 +381,7 @@ impl AnySeq {
 }
 
 impl AnyCall {
-    fn id(&self, known: &Known) -> CallId {
+    pub(crate) fn id(&self, known: &Known) -> CallId {
         CallId {
             client: self.client.id(known),
             session: self.session.number(known),
@@ -389,7 +401,7 @@ impl AnyName {
     }
 
     /// Returns a valid name, for requests that the library encodes.
-    fn name(&self) -> LockName {
+    pub(crate) fn name(&self) -> LockName {
         let text = String::from_utf8_lossy(&self.bytes()).into_owned();
         LockName::new(text).unwrap_or_else(|_| "x".parse().expect("a name"))
     }
@@ -474,7 +486,7 @@ impl AnyPeerTimeout {
 }
 
 impl AnyTerms {
-    fn session(&self) -> Option<Arc<SessionTerms>> {
+    pub(crate) fn session(&self) -> Option<Arc<SessionTerms>> {
         let lease = self.lease()?;
         Some(match *self {
             Self::Known(_, ref name, inside) => Arc::new(SessionTerms {
@@ -498,7 +510,7 @@ impl AnyTerms {
 }
 
 impl AnyOptions {
-    fn options(self) -> AcquireOptions {
+    pub(crate) fn options(self) -> AcquireOptions {
         let permits = self.mode.checked_sub(127).and_then(NonZeroU8::new);
         let mode = match permits {
             Some(most) => LockMode::Permits(most.into()),
@@ -511,7 +523,7 @@ impl AnyOptions {
         }
     }
 
-    fn attributes(self) -> AcquireAttributes {
+    pub(crate) fn attributes(self) -> AcquireAttributes {
         let Some(bits) = self.flags.checked_sub(128).map(u32::from) else {
             return AcquireAttributes::default();
         };
@@ -587,73 +599,14 @@ impl AnyCommand {
             },
         }
     }
-
-    fn request(&self, known: &Known) -> Request {
-        match self.command(known) {
-            Command::OpenSession { client, terms } => Request::OpenSession { client, terms },
-            Command::Acquire { id, name, options } => Request::Acquire { id, name, options },
-            Command::AcquireWith {
-                id,
-                name,
-                options,
-                attributes,
-            } => Request::AcquireWith {
-                id,
-                name,
-                options,
-                attributes,
-            },
-            Command::SetValue {
-                id,
-                acquired,
-                value,
-            } => Request::SetValue {
-                id,
-                acquired,
-                value,
-            },
-            Command::Release { id, acquired } => Request::Release { id, acquired },
-            Command::Break {
-                id, name, token, ..
-            } => Request::Break {
-                id,
-                name,
-                token,
-                reason: String::new(),
-                address: None,
-            },
-            Command::Retain {
-                id,
-                acquired,
-                retention,
-            } => Request::Retain {
-                id,
-                acquired,
-                retention,
-            },
-            Command::Call { id, verb, name } => Request::Call { id, verb, name },
-            Command::CloseSession { client, session } => Request::CloseSession { client, session },
-            Command::Expire { session, .. } => Request::KeepAlive {
-                client: known.client,
-                session,
-            },
-            Command::Elapse { .. }
-            | Command::Clock { .. }
-            | Command::Tick { .. }
-            | Command::RaiseTokens { .. } => Request::KeepAlive {
-                client: known.client,
-                session: known.session,
-            },
-        }
-    }
 }
 
-fn value(choice: u32) -> LockValue {
+pub(crate) fn value(choice: u32) -> LockValue {
     let bytes = [0, 1, 20, LockValue::MAX_BYTES][choice as usize % 4];
     LockValue::new("\n".repeat(bytes)).expect("it is not too long")
 }
 
-fn retention(millis: u32) -> Retention {
+pub(crate) fn retention(millis: u32) -> Retention {
     Retention::try_from(millis).unwrap_or_default()
 }
 

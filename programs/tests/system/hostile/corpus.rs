@@ -45,6 +45,11 @@ fn a_policy_allows_the_same_by_its_file_and_by_the_server() {
 }
 
 #[test]
+fn a_backup_is_read_or_refused() {
+    replay("backup", targets::backup);
+}
+
+#[test]
 fn the_first_byte_tells_tls_from_plaintext() {
     replay("tls", targets::tls_server);
 }

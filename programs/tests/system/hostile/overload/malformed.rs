@@ -41,6 +41,7 @@ async fn known(target: &Target) -> Known {
     Known {
         client: id,
         session: opened.expect("an answer").expect("a session").session,
+        cluster: a.cluster.expect("it serves"),
         view: a.view.expect("it serves"),
         op: a.op,
     }
