@@ -55,7 +55,7 @@ impl Clerk {
     /// # async fn example(clerk: Clerk) -> Result<(), Box<dyn std::error::Error>> {
     /// let accounts = clerk.request_all(["account/7", "account/3"]);
     /// let guards = accounts.timeout(Duration::from_secs(5)).acquire().await?;
-    /// assert_eq!(guards[0].name().as_str(), "account/3");
+    /// let token = guards.by_name("account/7").expect("it was requested").token();
     /// # Ok(())
     /// # }
     /// ```
