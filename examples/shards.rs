@@ -12,13 +12,14 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::error::Error;
+use std::panic::resume_unwind;
 use std::pin::pin;
 use std::time::Duration;
 
-use futures::future::{TryFutureExt as _, join_all};
 use lockservice::{AcquireError, Clerk, ClerkBuilder, InspectError, Token};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -61,28 +62,42 @@ async fn serve(shard: u32, token: Token, leave: CancellationToken) {
 
 /// Runs `work` for each shard of the replica `id`, until `stop` is cancelled and all work has
 /// ended. It also stops, and then fails, if waiting does not help, as when access is denied.
-pub(crate) async fn run_replica<W: Future<Output = ()>>(
+///
+/// Each shard has its own task, so the others go on while it blocks. Blocking work still belongs in
+/// `tokio::task::block_in_place`, which hands the thread's other tasks to a new thread.
+pub(crate) async fn run_replica<W: Future<Output = ()> + Send>(
     clerk: &Clerk,
     id: &str,
     stop: &CancellationToken,
-    work: impl Fn(u32, Token, CancellationToken) -> W,
+    work: impl Fn(u32, Token, CancellationToken) -> W + Clone + Send + Sync + 'static,
 ) -> Result<(), lockservice::Error> {
     let assigned = watch::Sender::new(BTreeSet::new());
-    let shards = (0..SHARDS).map(|shard| own(clerk, shard, assigned.subscribe(), &work));
-    let stop = &stop.child_token();
-    let shards = join_all(shards.map(|it| it.inspect_err(|_| stop.cancel())));
-    let group = async move {
-        let ended = tokio::select! {
-            () = stop.cancelled() => Ok::<_, lockservice::Error>(()),
-            error = stay_in_group(clerk, id) => Err(error.into()),
-            error = follow_group(clerk, id, &assigned) => Err(error.into()),
-        };
-        // The replica has left the group by now. The end of the channel ends its shards.
-        drop(assigned);
-        ended
+    let stop = stop.child_token();
+    let mut shards = JoinSet::new();
+    for shard in 0..SHARDS {
+        let (clerk, assigned, work) = (clerk.clone(), assigned.subscribe(), work.clone());
+        // An error or a panic of one shard stops the others.
+        let stop_on_exit = stop.clone().drop_guard();
+        shards.spawn(async move {
+            let _stop_on_exit = stop_on_exit;
+            own(&clerk, shard, assigned, &work).await
+        });
+    }
+    let ended = tokio::select! {
+        () = stop.cancelled() => Ok(()),
+        error = stay_in_group(clerk, id) => Err(error.into()),
+        error = follow_group(clerk, id, &assigned) => Err(error.into()),
     };
-    let (ended, shards) = tokio::join!(group, shards);
-    shards.into_iter().collect::<Result<(), _>>()?;
+    // The replica has left the group by now. The end of the channel ends its shards.
+    drop(assigned);
+    // `join_all` would abort the work of the other shards after a panic.
+    let mut results = Vec::new();
+    while let Some(result) = shards.join_next().await {
+        results.push(result);
+    }
+    for result in results {
+        result.unwrap_or_else(|error| resume_unwind(error.into_panic()))?;
+    }
     ended
 }
 

@@ -1,16 +1,18 @@
-//! The replicas of `examples/shards.rs`, on a paused clock.
+//! The replicas of `examples/shards.rs`, on a paused clock unless a thread blocks.
 
 #[expect(dead_code, reason = "`main` needs processes and signals")]
 #[path = "../../examples/shards.rs"]
 mod example;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
+use std::sync::{Arc, Barrier, Mutex};
 use std::time::Duration;
 
 use lockservice::testkit::{Cluster, ClusterOptions, Faults, Pair, PairOptions, Uplink};
+use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use self::example::{SHARDS, run_replica, shards_of};
@@ -214,6 +216,59 @@ async fn the_death_of_the_servers_leader_moves_no_shard() {
         assert_eq!(service.settle().await.starts, 0);
     }
     on_both_engines!(test);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[expect(clippy::disallowed_methods, reason = "no server runs on this runtime")]
+async fn a_shard_that_blocks_its_thread_does_not_stall_the_others() {
+    /// Longer than 63 shards take to begin, even on a busy machine.
+    const PATIENCE: Duration = Duration::from_secs(30);
+
+    let pair = Pair::start(PairOptions::threads()).await;
+    let clerk = pair.clerk().await;
+    let begun = Arc::new(Semaphore::new(0));
+    let unblock = Arc::new(Barrier::new(2));
+    let work = {
+        let (begun, unblock) = (begun.clone(), unblock.clone());
+        let starts = Arc::new(AtomicU32::new(0));
+        move |_, _, leave: CancellationToken| {
+            begun.add_permits(1);
+            if starts.fetch_add(1, SeqCst) == 0 {
+                tokio::task::block_in_place(|| unblock.wait());
+            }
+            leave.cancelled_owned()
+        }
+    };
+    let stop = CancellationToken::new();
+    let stopped = stop.clone();
+    let replica = tokio::spawn(async move { run_replica(&clerk, "a", &stopped, work).await });
+    let all_begun = timeout(PATIENCE, begun.acquire_many(SHARDS)).await;
+    stop.cancel();
+    unblock.wait();
+    assert!(all_begun.is_ok(), "the first shard has stalled the others");
+    assert_eq!(replica.await.expect("no panic"), Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_panic_of_one_shard_ends_the_replica_after_the_work_of_the_others() {
+    let pair = Pair::start(PairOptions::memory()).await;
+    let clerk = pair.clerk().await;
+    let finished = Arc::new(AtomicU32::new(0));
+    let counter = finished.clone();
+    let work = move |shard, _, leave: CancellationToken| {
+        let counter = counter.clone();
+        async move {
+            sleep(LEASE).await;
+            assert_ne!(shard, 0, "the test has ordered this panic");
+            leave.cancelled().await;
+            sleep(WIND_DOWN).await;
+            counter.fetch_add(1, SeqCst);
+        }
+    };
+    let stop = CancellationToken::new();
+    let replica = tokio::spawn(async move { run_replica(&clerk, "a", &stop, work).await });
+    assert!(replica.await.is_err_and(|it| it.is_panic()));
+    assert_eq!(finished.load(SeqCst), SHARDS - 1);
 }
 
 #[test]
