@@ -50,8 +50,9 @@ impl Clerk {
     /// # }
     /// ```
     ///
-    /// If the compiler says "implementation of `AsyncFnOnce` is not general enough", `async` is in
-    /// the wrong place. Write `async |_| { .. }`, and not this:
+    /// If the compiler says "implementation of `AsyncFnOnce` is not general enough", look for two
+    /// causes. A closure in a `let` must name its argument's type: `async |guard: &LockGuard| ..`.
+    /// And `async` belongs before the arguments, so write `async |_| { .. }`, and not this:
     ///
     /// ```compile_fail
     /// # async fn example(clerk: lockservice::Clerk) {
