@@ -13,6 +13,13 @@
 //! and the kit panics if the clock is paused. For those, it raises the process's soft limit of file
 //! descriptors to the hard limit.
 //!
+//! On a paused clock:
+//!
+//! - Compare `safe_until` with Tokio's clock, as in `tokio::time::Instant::now().into_std()`.
+//!   `std::time::Instant::now()` does not follow simulated time.
+//! - Wait for a condition with [`wait_within`], which counts simulated time. [`wait_until`] counts
+//!   real time.
+//!
 //! # Repeating a run
 //!
 //! A test that fails shows a line such as `to repeat this run, set TESTKIT_SEED=42`. If it shows
@@ -27,6 +34,39 @@
 //! branch of a `select!` without `biased`, and the order in which a `watch` channel wakes several
 //! tasks. The members of a cluster use such channels too, so a cluster's run usually repeats, but
 //! need not.
+//!
+//! # Days and weeks
+//!
+//! Each heartbeat and each renewal costs CPU time, so a long test needs a long `peer_timeout` and a
+//! long lease. A cluster's `election_timeout` is at most a minute, so use a pair for weeks.
+//! `once_per` takes its period from the wall clock, which does not pause, so name the time of each
+//! run with `.at(time)`. Here, a daily job is started four times a day for a week:
+//!
+//! ```
+//! use std::time::{Duration, UNIX_EPOCH};
+//! use lockservice::testkit::{Pair, PairOptions, Uplink};
+//! use tokio::time::sleep;
+//!
+//! const HOUR: Duration = Duration::from_hours(1);
+//!
+//! #[tokio::main(flavor = "current_thread", start_paused = true)]
+//! async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     let pair = Pair::start(PairOptions::memory().peer_timeout(HOUR)).await;
+//!     let uplink = Uplink::to(pair.servers()).await;
+//!     let clerk = uplink.builder().lease(HOUR).connect().await?;
+//!     let mut runs = 0;
+//!     for start in 0..7 * 4 {
+//!         let daily = clerk.once_per("backup/daily", 24 * HOUR).at(UNIX_EPOCH + start * 6 * HOUR);
+//!         if let Some(job) = daily.begin().await?.due() {
+//!             runs += 1;
+//!             job.succeed().await?;
+//!         }
+//!         sleep(6 * HOUR).await;
+//!     }
+//!     assert_eq!(runs, 7);
+//!     Ok(())
+//! }
+//! ```
 //!
 //! # Differences from real hosts
 //!

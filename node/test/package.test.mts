@@ -162,6 +162,23 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
       assert.match(await program.finish(), /^# pass 2$/m);
     },
 
+    async "keeps the pending callback of a failed test from the next test of the manual"(t) {
+      const source = `${documented("../docs/testing-python-node.md", "node:test")}
+        test("fails under its lock", async (t) => {
+          const { locks } = startServers(t);
+          await new Promise((begun) => bill(locks, () => new Promise(() => begun())));
+          assert.fail("as ordered");
+        });
+        test("follows", async (t) => {
+          const { locks } = startServers(t);
+          assert.ok(await locks.request("billing", { ifAvailable: true }, (lock) => lock));
+        });`;
+      const file = write("failing.test.mjs", source);
+      const env = { PATH: dirname(LOCKD) + delimiter + String(process.env.PATH) };
+      const program = new Program(t, process.execPath, ["--test-reporter=tap", file], { cwd, env });
+      assert.match(await program.finish(1), /^# pass 3\n# fail 1$/m);
+    },
+
     async "runs the recipe for several locks, also crosswise, cancelled and broken"(t) {
       const source = `import { Client } from "lockservice"; const locks = new Client();
         const transfer = (tokens) => console.log([...tokens.keys()].join());
@@ -296,6 +313,44 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
       await until(async () => (await settle("slow")) === 409);
       app.child.kill("SIGKILL");
       await until(() => servers.isFree("account/slow"));
+    },
+
+    async "stops the Express server of the manual only after the work of its handlers"(t) {
+      const recipe = documented("../docs/handlers.md", "server.close");
+      const stopIn = async (phase: string, shutdown = recipe) => {
+        const socketPath = join(cwd, phase);
+        // The wait is long, so that it does not end on a busy machine.
+        const source = `${documented("../docs/handlers.md", "express").replace("2000", "200_000")}
+          async function book(account, { signal }) {
+            console.log("debit");
+            await new Promise((resolve) => process.stdin.once("data", resolve));
+            if (!signal.aborted) console.log("credit");
+          }
+          ${shutdown.replace("3000", JSON.stringify(socketPath))}
+          server.on("listening", () => console.log("listening"));
+          server.once("close", () => console.log("closed"));
+          process.on("SIGTERM", () => console.log("stopping"));`;
+        const app = run(t, write(`${phase}.mjs`, source));
+        assert.equal(await app.line(), "listening");
+        const name = `account/${phase}`;
+        const rival = phase === "waits" ? await servers.client().acquire(name) : undefined;
+        const options = { socketPath, method: "POST", path: `/accounts/${phase}/settle` };
+        const caller = get({ ...options, agent: false }).on("error", () => undefined);
+        if (rival) await servers.queued(name, 1);
+        else assert.equal(await app.line(), "debit");
+        if (phase !== "connected") caller.destroy();
+        app.child.kill("SIGTERM");
+        assert.equal(await app.line(), "stopping");
+        if (phase !== "connected") assert.equal(await app.line(), "closed");
+        await rival?.release();
+        if (phase !== "control") app.child.stdin.write("\n");
+        return [await app.finish(), await servers.isFree(name)];
+      };
+      assert.deepEqual(await stopIn("waits"), ["debit\ncredit", true]);
+      assert.deepEqual(await stopIn("works"), ["credit", true]);
+      assert.deepEqual(await stopIn("connected"), ["credit\nclosed", true]);
+      const [output] = await stopIn("control", recipe.replace(/.*allSettled.*/, ""));
+      assert.equal(output, "");
     },
   };
   await Promise.all(Object.entries(CASES).map(([fact, body]) => t.test(fact, body)));

@@ -176,12 +176,26 @@ def test_a_stream_keeps_its_lock_until_its_body_has_ended(rival: Client) -> None
     assert not rival.show("account/11").locked
 
 
-def test_the_scheduled_job_stops_at_its_limit(servers: Servers) -> None:
+def test_the_scheduled_job_stops_at_its_limit(client: Client) -> None:
     source = recipe("customers").replace("at_most=1800", "at_most=1").replace("reports/", "slow/")
     send_report = Mock(side_effect=lambda _, token: time.sleep(1.1))
+    names = {"client": client, "customers": lambda: ["a", "b"], "send_report": send_report}
     with pytest.raises(LockLost):
-        exec(f"{source}hourly()", {"customers": lambda: ["a", "b"], "send_report": send_report})
+        exec(f"{source}hourly()", names)
     assert send_report.call_count <= 1
+
+
+def test_the_decorated_job_runs_until_it_has_succeeded(servers: Servers, name: str) -> None:
+    work = Mock(side_effect=[ConnectionError, None])
+    names: dict[str, Any] = {"send_all_reports": work}
+    # A long period, so that the test does not cross its end.
+    source = recipe("send_all_reports").replace("3600", "366 * 86400")
+    exec(source.replace("reports/hourly", name), names)
+    with pytest.raises(ConnectionError):
+        names["hourly"]()
+    names["hourly"]()
+    names["hourly"]()
+    assert work.call_count == 2
 
 
 @pytest.mark.parametrize(

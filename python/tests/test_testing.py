@@ -126,6 +126,40 @@ def test_the_pair_of_the_page_can_start_before_a_plugin_imports_the_job(tmp_path
         assert "reports/daily" not in real.lockc("jobs")
 
 
+FAILING_TESTS = """
+import pytest
+
+def rows(client):
+    with client.lock("table"):
+        yield from [1, 2]
+
+@pytest.mark.xfail(strict=True)
+def test_that_fails(lock_client):
+    global cursor  # as pytest's record of a failure keeps it
+    cursor = rows(lock_client)
+    assert next(cursor) == 2
+
+def test_that_follows(lock_client):
+    assert lock_client.lock("table").locked() == {}
+"""
+
+SHARED_PAIR = """
+import lockservice.testing, pytest
+
+@pytest.fixture(scope="session")
+def lock_servers():
+    with lockservice.testing.Pair() as pair:
+        yield pair
+"""
+
+
+@pytest.mark.parametrize("setup", ["fixture", "conftest", "shared"])
+def test_a_failed_test_leaves_its_lock_only_on_shared_servers(tmp_path: Path, setup: str) -> None:
+    conftests = {"fixture": "", "conftest": page("python", 1), "shared": SHARED_PAIR}
+    (tmp_path / "conftest.py").write_text(conftests[setup])
+    assert "1 passed, 1 xfailed" in run_pytest(tmp_path, FAILING_TESTS.format(setup == "shared"))
+
+
 def test_the_plugin_imports_nothing_unless_a_test_asks(tmp_path: Path) -> None:
     source = """
 import sys

@@ -194,8 +194,9 @@ mod manual {
     use std::time::Duration;
 
     use futures::FutureExt as _;
-    use lockservice::{AcquireError, Clerk, Token};
+    use lockservice::{AcquireError, Clerk, GuardState, GuardWatcher, Token};
     use tokio::io::AsyncWriteExt as _;
+    use tokio::sync::watch;
     use tokio::task::JoinSet;
     use tokio::time::{Instant, sleep, timeout};
     use tokio_util::sync::CancellationToken;
@@ -210,13 +211,16 @@ mod manual {
     /// How long the last write of a term takes. Longer than `close` waits for work.
     const LAST_WRITE: Duration = Duration::from_secs(3);
 
-    async fn candidate(clerk: Clerk, stop: CancellationToken) {
+    type Role = watch::Sender<Option<GuardWatcher>>;
+
+    async fn candidate(clerk: Clerk, role: Role, stop: CancellationToken) {
         loop {
             let request = clerk.request("db/leader").value("db-1.example:7000");
             match stop.run_until_cancelled(request.campaign()).await {
                 None | Some(Err(AcquireError::Closed)) => return,
                 Some(Err(error)) => eprintln!("cannot campaign: {error}"),
                 Some(Ok(guard)) => {
+                    role.send_replace(Some(guard.watcher()));
                     let term = guard.with_guard(async |it| lead(it.token(), stop.clone()).await);
                     let ended = AssertUnwindSafe(term).catch_unwind().await;
                     eprintln!("no longer leading: {ended:?}");
@@ -225,6 +229,11 @@ mod manual {
             let pause = sleep(Duration::from_secs(1));
             stop.run_until_cancelled(pause).await;
         }
+    }
+
+    fn is_leader(role: &Role) -> bool {
+        let watcher = role.borrow();
+        matches!(&*watcher, Some(it) if it.state() != GuardState::Lost)
     }
 
     thread_local! {
@@ -273,7 +282,11 @@ mod manual {
     #[tokio::test(start_paused = true)]
     async fn the_candidate_leads_again_after_an_outage_and_after_an_error() {
         let mut server = Alone::start().await;
-        tokio::spawn(candidate(server.clerk().await, CancellationToken::new()));
+        tokio::spawn(candidate(
+            server.clerk().await,
+            Role::default(),
+            CancellationToken::new(),
+        ));
         term_after(&server, TIMEOUT).await;
         server.kill();
         sleep(OUTAGE).await;
@@ -288,7 +301,11 @@ mod manual {
     async fn the_candidate_leads_again_after_its_work_until_its_clerk_is_closed() {
         let server = Alone::start().await;
         let clerk = server.clerk().await;
-        let task = tokio::spawn(candidate(clerk.clone(), CancellationToken::new()));
+        let task = tokio::spawn(candidate(
+            clerk.clone(),
+            Role::default(),
+            CancellationToken::new(),
+        ));
         let first = term_after(&server, TIMEOUT).await;
         assert!(term_after(&server, TERM).await > first);
         clerk.close().await;
@@ -299,7 +316,11 @@ mod manual {
     async fn the_candidate_leads_again_after_a_panic() {
         let server = Alone::start().await;
         PANICS.set(true);
-        tokio::spawn(candidate(server.clerk().await, CancellationToken::new()));
+        tokio::spawn(candidate(
+            server.clerk().await,
+            Role::default(),
+            CancellationToken::new(),
+        ));
         let first = term_after(&server, TIMEOUT).await;
         assert!(term_after(&server, TERM).await > first);
     }
@@ -308,7 +329,11 @@ mod manual {
     async fn a_term_ends_with_a_break_and_with_its_candidate() {
         let server = Alone::start().await;
         let operator = server.clerk().await;
-        let task = tokio::spawn(candidate(server.clerk().await, CancellationToken::new()));
+        let task = tokio::spawn(candidate(
+            server.clerk().await,
+            Role::default(),
+            CancellationToken::new(),
+        ));
         let first = term_after(&server, TIMEOUT).await;
         let broken = operator.break_lock("db/leader", first, "a test").await;
         assert!(broken.is_ok());
@@ -329,7 +354,7 @@ mod manual {
         for _ in 0..3 {
             let clerk = server.clerk().await;
             let stop = CancellationToken::new();
-            let task = tokio::spawn(candidate(clerk.clone(), stop.clone()));
+            let task = tokio::spawn(candidate(clerk.clone(), Role::default(), stop.clone()));
             replicas.push(async move {
                 let asked = Instant::now();
                 stop.cancel();
@@ -348,11 +373,42 @@ mod manual {
         assert_eq!(leaders(), 1);
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn a_replica_is_leader_only_during_its_term_however_that_ends() {
+        for end in ["cut", "stop", "panic", "abort", "close"] {
+            let server = Alone::start().await;
+            let (uplink, clerk) = server.distant_clerk(Duration::from_millis(2)).await;
+            let rival = server.clerk().await;
+            let earlier = rival.acquire("db/leader").await.expect("free");
+            let (role, stop) = (Role::default(), CancellationToken::new());
+            let task = tokio::spawn(candidate(clerk.clone(), role.clone(), stop.clone()));
+            sleep(TIMEOUT).await;
+            assert!(!is_leader(&role), "a standby");
+            drop(earlier);
+            role.subscribe().changed().await.expect("it is elected");
+            assert!(is_leader(&role));
+
+            PANICS.set(end == "panic");
+            match end {
+                "cut" => uplink.cut(),
+                "stop" => stop.cancel(),
+                "abort" => task.abort(),
+                "close" => clerk.close().await,
+                _ => {}
+            }
+            let _next = rival.acquire("db/leader").await.expect("its turn");
+            assert!(!is_leader(&role), "{end}");
+            task.abort();
+        }
+    }
+
     #[test]
     fn the_candidate_is_that_of_the_page() {
         let page = include_str!("../../docs/elections.md");
-        let (_, rest) = page.split_once("async fn candidate").expect("the recipe");
-        let (recipe, _) = rest.split_once("\n}\n").expect("its end");
-        assert!(include_str!("leader_example.rs").contains(&recipe.replace('\n', "\n    ")));
+        for function in ["async fn candidate", "fn is_leader"] {
+            let (_, rest) = page.split_once(function).expect("the recipe");
+            let (recipe, _) = rest.split_once("\n}\n").expect("its end");
+            assert!(include_str!("leader_example.rs").contains(&recipe.replace('\n', "\n    ")));
+        }
     }
 }

@@ -17,6 +17,7 @@ mod job_outages;
 mod job_recipes;
 mod leader_example;
 mod majority;
+mod manual_advice;
 mod memory_kit;
 mod missing_links;
 mod mutex;

@@ -178,8 +178,9 @@ async fn a_shutdown_keeps_the_lock_of_a_thread_whether_or_not_it_waits_for_the_t
 fn the_recipes_are_those_of_the_manual() {
     let page = concat!(
         include_str!("../../docs/library.md"),
-        include_str!("../../docs/shutdown.md")
+        include_str!("../../src/clerk/hold/with_lock.rs")
     );
+    let page = page.replace("    /// ", "");
     for (first, after) in [
         ("let guard = clerk.acquire(", "\n\n"),
         ("async fn compact_store", "\n}\n"),

@@ -12,6 +12,9 @@ use crate::transport::{Addr, Network, Servers};
 impl Server {
     /// Configures a member of a cluster, which keeps its data in `data_dir` and binds `listen`.
     ///
+    /// A member logs openraft's heartbeats at `INFO`, so give your subscriber the filter of
+    /// `lockd`: `info,tarpc=error,openraft=error`.
+    ///
     /// # Examples
     ///
     /// ```no_run
