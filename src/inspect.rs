@@ -7,7 +7,7 @@
 mod changes;
 mod cycle;
 mod deadlocked;
-#[cfg(test)]
+#[cfg(feature = "testkit")]
 pub(crate) mod samples;
 mod waits;
 

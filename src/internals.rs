@@ -32,6 +32,11 @@ pub mod engine {
     pub use crate::engine::*;
 }
 
+#[cfg(feature = "testkit")]
+pub mod inspect {
+    pub use crate::inspect::samples::*;
+}
+
 #[cfg(feature = "server")]
 pub mod machine {
     pub use crate::machine::*;

@@ -23,7 +23,7 @@ fn entry(session: u64, mode: LockMode, token: Option<u64>) -> QueueEntryInfo {
 }
 
 /// Makes a session run inside others, the nearest first.
-pub(crate) fn inside(locks: &mut [LockInfo], session: u64, outer: &[u64]) {
+pub fn inside(locks: &mut [LockInfo], session: u64, outer: &[u64]) {
     let entries = locks.iter_mut().flat_map(|lock| &mut lock.entries);
     for entry in entries.filter(|entry| entry.session.0 == session) {
         entry.inside = outer.iter().copied().map(SessionId).collect();
@@ -48,23 +48,28 @@ fn with_mode(name: &str, mode: LockMode, holders: &[(u64, u64)], queue: &[u64]) 
 }
 
 /// Returns a lock with holders, given as session and token, and waiters.
-pub(crate) fn lock(name: &str, holders: &[(u64, u64)], queue: &[u64]) -> LockInfo {
+#[must_use]
+pub fn lock(name: &str, holders: &[(u64, u64)], queue: &[u64]) -> LockInfo {
     with_mode(name, LockMode::Exclusive, holders, queue)
 }
 
 /// Returns a shared lock with holders, given as session and token, and exclusive waiters.
-pub(crate) fn shared(name: &str, holders: &[(u64, u64)], queue: &[u64]) -> LockInfo {
+#[must_use]
+pub fn shared(name: &str, holders: &[(u64, u64)], queue: &[u64]) -> LockInfo {
     with_mode(name, LockMode::Shared, holders, queue)
 }
 
 /// Returns a lock with permits. Each waiter wants one as well.
-pub(crate) fn permits(name: &str, most: u32, holders: &[(u64, u64)], queue: &[u64]) -> LockInfo {
+#[must_use]
+#[expect(clippy::missing_panics_doc, reason = "a test gives it permits")]
+pub fn permits(name: &str, most: u32, holders: &[(u64, u64)], queue: &[u64]) -> LockInfo {
     let most = most.try_into().expect("not zero");
     with_mode(name, LockMode::Permits(most), holders, queue)
 }
 
 /// Returns a held unowned lock with waiters.
-pub(crate) fn unowned(name: &str, queue: &[u64]) -> LockInfo {
+#[must_use]
+pub fn unowned(name: &str, queue: &[u64]) -> LockInfo {
     LockInfo {
         is_unowned: true,
         ..lock(name, &[], queue)
@@ -72,6 +77,7 @@ pub(crate) fn unowned(name: &str, queue: &[u64]) -> LockInfo {
 }
 
 /// Returns a free lock.
-pub(crate) fn free(name: &str) -> LockInfo {
+#[must_use]
+pub fn free(name: &str) -> LockInfo {
     lock(name, &[], &[])
 }

@@ -50,7 +50,7 @@ struct Step {
 
 #[derive(Debug, Arbitrary)]
 enum Action {
-    Send(Message),
+    Send(Box<Message>),
     Receive,
     /// In units of eight milliseconds: up to two seconds.
     Wait(u8),

@@ -35,7 +35,14 @@ async fn start(disk: &SimulatedDisk) -> (Consensus, watch::Receiver<RaftState>) 
     let links = link_config(Arc::new(MemoryNetwork::new()));
     let snapshots = storage.dir.snapshots();
     let snapshots = (snapshots.clone(), health_of(snapshots), 1);
-    let joined = Consensus::join(links, storage.log, storage.metadata, snapshots, driver).await;
+    let joined = Consensus::join(
+        links,
+        storage.log,
+        storage.dir.metadata.clone(),
+        snapshots,
+        driver,
+    )
+    .await;
     let consensus = joined.unwrap();
     let (tell, state) = watch::channel(RaftState::default());
     let running = consensus.clone();
