@@ -21,15 +21,18 @@ async fn a_restore_from_a_survivor_loses_nothing() {
     scene.restore("old2", Source::Current).await;
 }
 
-#[tokio::test]
-async fn a_restore_from_a_backup_loses_only_what_is_newer() {
-    let mut scene = Scene::start(CLUSTER).await;
+async fn restore_from_a_backup(mut scene: Scene) {
     scene.raise_tokens();
     scene.site.sh("lockc backup saved.json");
     scene.go_on();
     scene.take_short_ticket();
     scene.lose_all(None);
     scene.restore("saved.json", Source::File).await;
+}
+
+#[tokio::test]
+async fn a_restore_from_a_backup_loses_only_what_is_newer() {
+    restore_from_a_backup(Scene::start(CLUSTER).await).await;
 }
 
 /// The last member fails early. The one before it has the whole log when all are lost.
@@ -68,14 +71,9 @@ async fn a_restore_from_two_of_five_gives_a_whole_cluster_of_five() {
 #[tokio::test]
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_restore_from_a_pairs_backup_turns_it_into_a_cluster() {
-    let mut scene = Scene::start(PAIR).await;
+    let scene = Scene::start(PAIR).await;
     scene.site.sh("lockc cert server tls 127.0.0.3");
-    scene.raise_tokens();
-    scene.site.sh("lockc backup saved.json");
-    scene.go_on();
-    scene.take_short_ticket();
-    scene.lose_all(None);
-    scene.restore("saved.json", Source::File).await;
+    restore_from_a_backup(scene).await;
 }
 
 #[tokio::test]
