@@ -2,7 +2,9 @@
 """Records the fixtures of a release by running its programs: record.py PROGRAMS FIXTURES COMMIT
 
 PROGRAMS has the release's `lockd` and `lockc`, built from COMMIT, which CHANGELOG.md names.
-FIXTURES has pair.toml, member.toml and access.toml, which the release must accept. It gets:
+FIXTURES is named after the version. The release must accept pair.toml, member.toml and access.toml.
+Put one of these in FIXTURES only if the release changes its keys: otherwise the latest copy of an
+earlier release is used. FIXTURES gets:
 
     data.tar.gz    the data directory of a member that was killed, byte for byte
     locks.jsonl    what the release shows of each lock in it
@@ -210,9 +212,20 @@ def record_pair() -> set[str]:
     return set(metrics())
 
 
+def version(directory: Path) -> list[int]:
+    return [int(number) for number in directory.name.split(".")]
+
+
+def copy_settings() -> None:
+    earlier = [it for it in SOURCE.glob("*.*.*/") if version(it) < version(FIXTURES)]
+    for directory in [*sorted(earlier, key=version), FIXTURES]:
+        for file in directory.glob("*.toml"):
+            Path(file.name).write_text(file.read_text().replace("[1001]", f"[{os.getuid()}]"))
+
+
 def main() -> None:
-    for file in FIXTURES.glob("*.toml"):
-        Path(file.name).write_text(file.read_text().replace("[1001]", f"[{os.getuid()}]"))
+    FIXTURES.mkdir(exist_ok=True)
+    copy_settings()
     run("lockc --servers localhost:1,localhost:2 cert init tls && lockc cert revoke tls client")
     write("commands.txt", [*commands("lockd"), *commands("lockc")])
     write("preface.txt", [preface()])

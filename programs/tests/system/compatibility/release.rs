@@ -25,6 +25,11 @@ impl Release {
 
     /// Returns those of the changelog, the latest first, so that none can lack its fixtures.
     pub(super) fn all() -> impl Iterator<Item = Self> {
+        Self::listed().inspect(|release| println!("release {}", release.0))
+    }
+
+    /// The same, without the output that names the release of a failed test.
+    fn listed() -> impl Iterator<Item = Self> {
         let lines = include_str!("../../../../CHANGELOG.md").lines();
         // A recent release has a heading, and an earlier one a link to its own file.
         let entries = lines.filter(|it| it.starts_with("## [") || it.starts_with("- [0."));
@@ -35,8 +40,7 @@ impl Release {
             "0.6.0", "0.5.0", "0.4.0", "0.3.0", "0.2.0", "0.1.0",
         ];
         assert!(versions.ends_with(&known), "{versions:?}");
-        let shown_on_failure = |release: &Self| println!("release {}", release.0);
-        versions.into_iter().map(Self).inspect(shown_on_failure)
+        versions.into_iter().map(Self)
     }
 
     pub(super) fn path(self, name: &str) -> PathBuf {
@@ -44,10 +48,13 @@ impl Release {
         fixtures.join(self.0).join(name)
     }
 
-    /// Returns a configuration or policy file, which all data of a release shares.
+    /// Returns a configuration or policy file, which all data of a release shares. Only a release
+    /// that changed the file has a copy, and the following ones use that.
     pub(super) fn settings(self, name: &str) -> String {
         let version = self.0.split('/').next().expect("a version");
-        Self(version).fixture(name)
+        let mut releases = Self::listed().skip_while(|release| release.0 != version);
+        let changed = releases.find(|release| release.path(name).exists());
+        changed.expect("the first release has it").fixture(name)
     }
 
     pub(super) fn fixture(self, name: &str) -> String {
