@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use lockservice::clerk::RoleName;
 use lockservice::types::ServerId;
+use lockservice_test_support::http::Request;
 use lockservice_test_support::launch::wait_for_log;
 use tokio::time::sleep;
 
@@ -182,17 +183,14 @@ pub(crate) fn survivor() {
         let waiter = acquire(&lan, survivor, "60s");
         wait_for_waiters(&lan, 1);
         lan.visit(Host::C, async || {
-            let mut http = http_connection(survivor);
+            let mut http = http_connection(survivor).await;
             lan.detach(dead);
             wait_for_log(lan.server(survivor), "standalone").await;
-            send_acquire(&mut http, survivor, "name=free&lease=60s");
-            assert_eq!(read_status(&mut http), "200");
-            let headers = format!("Host: {}\r\nLock-Session: {}", survivor.ip(), ticket.trim());
-            send(
-                &mut http,
-                &format!("DELETE /v1/sessions HTTP/1.1\r\n{headers}\r\n\r\n"),
-            );
-            assert_eq!(read_status(&mut http), "204");
+            send_acquire(&mut http, survivor, "name=free&lease=60s").await;
+            assert_eq!(read_status(&mut http).await, 200);
+            let close = Request::new("DELETE /v1/sessions").session(ticket.trim());
+            send(&mut http, survivor, close).await;
+            assert_eq!(read_status(&mut http).await, 204);
         });
         assert_eq!(printed(waiter), "200");
     }

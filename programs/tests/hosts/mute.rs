@@ -28,7 +28,7 @@ fn grants_no_held_lock(mute: Host, survivor: Host) {
     let (locked, status) = lan.visit(Host::C, async || {
         let holder = clerk_of(survivor).await;
         let rival = clerk_of(mute).await;
-        let mut http = http_connection(mute);
+        let mut http = http_connection(mute).await;
         // The isolation address falls silent first, or the fault would begin as a partition.
         for host in others.into_iter().rev() {
             lan.filter(host, &format!("ip saddr {} drop", mute.ip()));
@@ -38,7 +38,7 @@ fn grants_no_held_lock(mute: Host, survivor: Host) {
         assert_eq!(holder.lock("flag").await, Ok(true));
         let _guard = holder.acquire("contended").await.expect("it is free");
 
-        send_acquire(&mut http, mute, "name=contended&lease=60s");
+        send_acquire(&mut http, mute, "name=contended&lease=60s").await;
         let outage = async {
             sleep(REST).await;
             for host in others {
@@ -51,8 +51,7 @@ fn grants_no_held_lock(mute: Host, survivor: Host) {
             rival.lock("flag").await
         };
         let (locked, ()) = tokio::join!(lock, outage);
-        let status = tokio::task::spawn_blocking(move || read_status(&mut http));
-        (locked, status.await.expect("a response"))
+        (locked, read_status(&mut http).await)
     });
-    assert_eq!((locked, &*status), (Ok(false), "503"));
+    assert_eq!((locked, status), (Ok(false), 503));
 }

@@ -10,6 +10,7 @@
 )]
 
 pub mod deployment;
+pub mod http;
 pub mod launch;
 pub mod process_group;
 pub mod skip;

@@ -1,56 +1,27 @@
 //! The sweep's client for HTTP, and for the status page.
 
-use std::io;
-
-use lockservice::transport::Addr;
+use lockservice_test_support::http::{Connection, Request};
 use serde_json::Value;
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::net::TcpStream;
 use uuid::Uuid;
 
 use super::client::{Mode, PERMITS};
 use super::features::{Feature, LOCK, PREFIX};
 use crate::deployment::Deployment;
 
-/// A connection that sends one request at a time, with its parameters in the query.
-pub(super) struct Connection(BufReader<TcpStream>);
-
-impl Connection {
-    pub(super) async fn open(address: &Addr) -> io::Result<Self> {
-        let stream = TcpStream::connect(address.to_string()).await?;
-        Ok(Self(BufReader::new(stream)))
-    }
-
-    /// Sends `METHOD PATH`, and returns the body of a successful response.
-    pub(super) async fn send(&mut self, request: &str, session: &str) -> io::Result<Vec<u8>> {
-        let session = match session {
-            "" => String::new(),
-            secret => format!("Lock-Session: {secret}\r\n"),
-        };
-        let request = format!("{request} HTTP/1.1\r\nHost: localhost\r\n{session}\r\n");
-        self.0.write_all(request.as_bytes()).await?;
-        let mut head = String::new();
-        while self.0.read_line(&mut head).await? > "\r\n".len() {}
-        let length = head
-            .lines()
-            .find_map(|it| it.strip_prefix("content-length: "));
-        let mut body = vec![0; length.map_or(Ok(0), str::parse).map_err(io::Error::other)?];
-        self.0.read_exact(&mut body).await?;
-        if head.starts_with("HTTP/1.1 2") {
-            return Ok(body);
-        }
-        Err(io::Error::other(head + &String::from_utf8_lossy(&body)))
-    }
-
-    async fn call(&mut self, request: &str, session: &str) -> Value {
-        let body = self.send(request, session).await.expect(request);
-        serde_json::from_slice(&body).unwrap_or_default()
-    }
+/// Sends `METHOD PATH` with its parameters in the query, and returns the JSON of its success.
+async fn call(connection: &mut Connection, line: &str, session: &str) -> Value {
+    let request = match session {
+        "" => Request::new(line),
+        secret => Request::new(line).session(secret),
+    };
+    let response = connection.ask(request).await.expect(line);
+    assert!(matches!(response.status, 200..300), "{line}: {response:?}");
+    response.json()
 }
 
 pub(super) struct HttpClient {
     api: Connection,
-    admin: Addr,
+    admin: String,
     session: String,
     /// The session of each shared hold, because a session holds a lock only once.
     sharers: Vec<String>,
@@ -59,12 +30,12 @@ pub(super) struct HttpClient {
 impl HttpClient {
     pub(super) async fn connect(deployment: &Deployment) -> Self {
         let (leader, _) = deployment.leader().await;
-        let api = Connection::open(deployment.http[leader].addr()).await;
+        let api = Connection::open(&deployment.http[leader].addr().to_string()).await;
         let mut api = api.expect("it listens");
         Self {
-            session: secret(&api.call("POST /v1/sessions?lease=10m", "").await),
+            session: secret(&call(&mut api, "POST /v1/sessions?lease=10m", "").await),
             api,
-            admin: deployment.admin[leader].addr().clone(),
+            admin: deployment.admin[leader].addr().to_string(),
             sharers: Vec::new(),
         }
     }
@@ -77,14 +48,14 @@ impl HttpClient {
             Mode::Shared => {
                 let request = format!("{acquire}&mode=shared&lease=10m");
                 self.sharers
-                    .push(secret(&self.api.call(&request, "").await));
+                    .push(secret(&call(&mut self.api, &request, "").await));
             }
         }
     }
 
     pub(super) async fn release(&mut self, name: &str) {
         match self.sharers.pop() {
-            Some(session) => self.api.call("DELETE /v1/sessions", &session).await,
+            Some(session) => call(&mut self.api, "DELETE /v1/sessions", &session).await,
             None => {
                 self.call(&format!("POST /v1/locks/release?name={name}"))
                     .await
@@ -95,7 +66,7 @@ impl HttpClient {
     pub(super) async fn run(&mut self, feature: Feature, size: usize) -> bool {
         let page = async |path: &str| {
             let mut admin = Connection::open(&self.admin).await.expect("it listens");
-            admin.call(&format!("GET /api/v1/{path}"), "").await
+            call(&mut admin, &format!("GET /api/v1/{path}"), "").await
         };
         match feature {
             Feature::Once => {
@@ -126,11 +97,11 @@ impl HttpClient {
     }
 
     async fn get(&mut self, path: &str) -> Value {
-        self.api.call(&format!("GET /v1/{path}"), "").await
+        call(&mut self.api, &format!("GET /v1/{path}"), "").await
     }
 
     async fn call(&mut self, request: &str) -> Value {
-        self.api.call(request, &self.session).await
+        call(&mut self.api, request, &self.session).await
     }
 }
 

@@ -4,12 +4,11 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use lockservice::transport::Addr;
+use lockservice_test_support::http::{Connection, Request};
 use tokio::runtime::Builder;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::http::Connection;
 use crate::deployment::Deployment;
 
 const INTERVAL: Duration = Duration::from_millis(10);
@@ -28,7 +27,7 @@ impl StallMeter {
         let addresses: Vec<_> = deployment
             .admin
             .iter()
-            .map(|it| it.addr().clone())
+            .map(|it| it.addr().to_string())
             .collect();
         let stop = CancellationToken::new();
         let stopped = stop.clone();
@@ -48,7 +47,7 @@ impl StallMeter {
 }
 
 /// A server that is down refuses the connection at once, and so counts as no stall.
-async fn slowest_probe(address: &Addr, stop: &CancellationToken) -> Duration {
+async fn slowest_probe(address: &str, stop: &CancellationToken) -> Duration {
     let mut slowest = Duration::ZERO;
     let mut connection = None;
     while !stop.is_cancelled() {
@@ -57,7 +56,10 @@ async fn slowest_probe(address: &Addr, stop: &CancellationToken) -> Duration {
             connection = Connection::open(address).await.ok();
         }
         if let Some(open) = &mut connection
-            && open.send("GET /livez", "").await.is_err()
+            && !open
+                .ask(Request::new("GET /livez"))
+                .await
+                .is_ok_and(|it| it.status == 200)
         {
             connection = None;
         }

@@ -5,17 +5,15 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lockservice_test_support::http::{Connection, Request};
 use lockservice_test_support::wait::{PATIENCE, Verdict};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 use serde_json::Value;
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
-use tokio_util::either::Either;
 
 use super::lockc::work;
 use super::{Launcher, Link};
@@ -29,8 +27,6 @@ const LONGEST_WAIT: Duration = Duration::from_secs(8);
 
 /// The pause before the next server is asked.
 const PAUSE: Duration = Duration::from_millis(200);
-
-type Connection = BufReader<Either<TcpStream, TlsStream<TcpStream>>>;
 
 /// The status and the body of a response.
 type Response = (u16, Value);
@@ -197,28 +193,19 @@ impl Client {
             Some(connection) => connection,
             None => self.connect().await?,
         };
-        let headers = format!("Host: localhost\r\nLock-Session: {}\r\n", self.session);
-        let request = format!("{request} HTTP/1.1\r\n{headers}\r\n");
-        connection.write_all(request.as_bytes()).await?;
-        let mut head = String::new();
-        while connection.read_line(&mut head).await? > "\r\n".len() {}
-        let mut words = head.split_whitespace();
-        let status = words.nth(1).and_then(|it| it.parse().ok());
-        let length = words.skip_while(|it| *it != "content-length:").nth(1);
-        let mut body = vec![0; length.and_then(|it| it.parse().ok()).unwrap_or_default()];
-        connection.read_exact(&mut body).await?;
+        let request = Request::new(request).session(&self.session);
+        let response = connection.ask(request).await?;
         self.connection = Some(connection);
-        let status = status.ok_or(io::ErrorKind::UnexpectedEof)?;
-        Ok((status, serde_json::from_slice(&body).unwrap_or_default()))
+        Ok((response.status, response.json()))
     }
 
     async fn connect(&self) -> io::Result<Connection> {
         let stream = TcpStream::connect(&self.addresses[0]).await?;
         let host = ServerName::from(stream.peer_addr()?.ip());
-        Ok(BufReader::new(match &self.tls {
-            Some(tls) => Either::Right(tls.connect(host, stream).await?),
-            None => Either::Left(stream),
-        }))
+        Ok(match &self.tls {
+            Some(tls) => Connection::over(tls.connect(host, stream).await?),
+            None => Connection::over(stream),
+        })
     }
 }
 

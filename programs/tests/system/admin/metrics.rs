@@ -9,6 +9,7 @@ use futures::StreamExt as _;
 use futures::stream::iter;
 use lockservice::Clerk;
 use lockservice::testkit::wait_until;
+use lockservice_test_support::http::Request;
 use rustix::process::{Resource, Signal, getrlimit};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::UnixStream;
@@ -499,8 +500,8 @@ async fn the_number_of_series_does_not_depend_on_what_clients_do() {
 async fn who_asks_for_open_metrics_gets_it() {
     let mut pair = Group::pair();
     pair.start_next().await;
-    let request = "GET /metrics HTTP/1.1\r\nHost: localhost\r\n\
-                   Accept: application/openmetrics-text;version=1.0.0,text/plain;q=0.5\r\n";
+    let accepted = "application/openmetrics-text;version=1.0.0,text/plain;q=0.5";
+    let request = Request::new("GET /metrics").header("Accept", accepted);
     let answer = pair.request(0, request).await;
     assert!(answer.headers.contains("application/openmetrics-text"));
     assert!(answer.body.ends_with("# EOF\n"), "{}", answer.body);

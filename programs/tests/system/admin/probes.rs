@@ -5,6 +5,7 @@ use std::process::Stdio;
 
 use futures::future::join_all;
 use lockservice::testkit::wait_until;
+use lockservice_test_support::http::Request;
 use serde_json::Value;
 
 use crate::support::group::{Group, TIMEOUT};
@@ -238,8 +239,8 @@ async fn only_questions_are_answered() {
     let mut pair = Group::pair();
     pair.start_next().await;
     for method in ["POST", "PUT", "DELETE"] {
-        let request = format!("{method} /api/v1/locks HTTP/1.1\r\nHost: localhost\r\n");
-        let answer = pair.request(0, &request).await;
+        let line = format!("{method} /api/v1/locks");
+        let answer = pair.request(0, Request::new(&line)).await;
         assert_eq!(answer.status, 405, "{answer:?}");
         assert!(answer.headers.contains("allow: GET, HEAD"), "{answer:?}");
     }

@@ -3,10 +3,10 @@
 use std::os::unix::net::UnixDatagram;
 
 use lockservice::testkit::wait_until;
+use lockservice_test_support::http::{Request, Response};
 use lockservice_test_support::testbed::Testbed;
-use tokio::net::TcpStream;
 
-use crate::support::group::{Answer, TIMEOUT, exchange};
+use crate::support::group::TIMEOUT;
 
 struct Single {
     _testbed: Testbed,
@@ -35,10 +35,9 @@ impl Single {
         }
     }
 
-    async fn get(&self, path: &str, host: &str) -> Answer {
-        let stream = TcpStream::connect(&self.address).await;
-        let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
-        let answer = exchange(stream.expect("it listens"), &request).await;
+    async fn get(&self, path: &str, host: &str) -> Response {
+        let line = format!("GET {path}");
+        let answer = Request::new(&line).host(host).fetch(&self.address).await;
         answer.expect("it answers")
     }
 }

@@ -3,14 +3,14 @@
 use std::fs;
 
 use lockservice::testkit::wait_until;
+use lockservice_test_support::http::{Request, Response};
 use lockservice_test_support::launch::Launch;
 use lockservice_test_support::testbed::Testbed;
 use rustix::process::getuid;
 use serde_json::Value;
-use tokio::net::UnixStream;
 
 use super::release::Release;
-use crate::support::group::{Answer, TIMEOUT, exchange};
+use crate::support::group::TIMEOUT;
 
 /// A working directory with the release's files, whose paths and addresses are all relative.
 pub(super) struct Site {
@@ -89,14 +89,15 @@ impl Site {
     }
 
     /// Sends a request to the socket `admin` or `http` of the first server.
-    pub(super) async fn send(&self, socket: &str, line: &str, session: &str, form: &str) -> Answer {
-        let request = format!(
-            "{line} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
-             Lock-Session: {session}\r\nContent-Length: {}\r\n\r\n{form}",
-            form.len()
-        );
-        let stream = UnixStream::connect(self.testbed.path().join(socket)).await;
-        let answer = exchange(stream.expect("it listens"), &request).await;
+    pub(super) async fn send(
+        &self,
+        socket: &str,
+        line: &str,
+        session: &str,
+        form: &str,
+    ) -> Response {
+        let request = Request::new(line).session(session).body(form);
+        let answer = request.fetch(&self.testbed.socket(socket)).await;
         answer.expect("it replies")
     }
 
@@ -104,7 +105,7 @@ impl Site {
     pub(super) async fn json(&self, line: &str, session: &str, form: &str) -> Value {
         let answer = self.send("http", line, session, form).await;
         assert!(answer.status < 300, "{line}: {answer:?}");
-        serde_json::from_str(&answer.body).unwrap_or_default()
+        answer.json()
     }
 
     pub(super) async fn metrics(&self) -> String {

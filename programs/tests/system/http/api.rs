@@ -1,14 +1,14 @@
 //! Requests to `lockd --http`.
 
+use std::fmt::Display;
 use std::io;
 use std::sync::Mutex;
 
 use lockservice::testkit::wait_until;
+use lockservice_test_support::http::{Connection, Request, Response};
 use serde_json::Value;
-use tokio::io::AsyncWriteExt as _;
-use tokio::net::{TcpStream, UnixStream};
 
-use crate::support::group::{Answer, Group, TIMEOUT, exchange};
+use crate::support::group::{Group, TIMEOUT};
 
 /// A pair or a cluster, and where it serves locks over HTTP.
 pub(crate) struct Api {
@@ -60,13 +60,9 @@ impl Api {
         line: &str,
         headers: &str,
         form: &str,
-    ) -> io::Result<Answer> {
-        let request = format!(
-            "{line} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{headers}Content-Length: \
-             {}\r\n\r\n{form}",
-            form.len()
-        );
-        let answer = self.send_text(server, &request).await?;
+    ) -> io::Result<Response> {
+        let request = Request::new(line).headers(headers).body(form);
+        let answer = request.fetch(&self.addresses[server]).await?;
         if answer.status == 201 {
             let opened: Value = serde_json::from_str(&answer.body)?;
             let session = opened["session"].as_str().map(str::to_owned);
@@ -80,21 +76,16 @@ impl Api {
         std::mem::take(&mut self.opened.lock().expect("no panic"))
     }
 
-    /// Sends `text` to a server on a Unix socket, and returns the connection.
-    pub(crate) async fn begin(&self, server: usize, text: &str) -> UnixStream {
-        let path = self.addresses[server].trim_start_matches("unix:");
-        let mut stream = UnixStream::connect(path).await.expect("it listens");
-        stream.write_all(text.as_bytes()).await.expect("it reads");
-        stream
+    /// Sends a request or any other text, and returns the connection.
+    pub(crate) async fn begin(&self, server: usize, request: impl Display) -> Connection {
+        let mut connection = self.connect(server).await;
+        connection.send(request).await.expect("it reads");
+        connection
     }
 
-    /// Sends a request as it is.
-    pub(crate) async fn send_text(&self, server: usize, request: &str) -> io::Result<Answer> {
-        let address = &self.addresses[server];
-        match address.strip_prefix("unix:") {
-            Some(path) => exchange(UnixStream::connect(path).await?, request).await,
-            None => exchange(TcpStream::connect(address).await?, request).await,
-        }
+    pub(crate) async fn connect(&self, server: usize) -> Connection {
+        let connection = Connection::open(&self.addresses[server]).await;
+        connection.expect("it listens")
     }
 
     /// Asks a server for as long as it cannot answer. Returns the status and the JSON.
@@ -114,8 +105,7 @@ impl Api {
         };
         wait_until("the server can answer", TIMEOUT, can_answer).await;
         let answer = answer.expect("that was waited for");
-        let json = serde_json::from_str(&answer.body).unwrap_or_default();
-        (answer.status, json)
+        (answer.status, answer.json())
     }
 
     /// Opens a session, and returns its secret.

@@ -3,6 +3,7 @@
 use std::fs;
 
 use lockservice::testkit::wait_until;
+use lockservice_test_support::http::Request;
 use rustix::process::{Signal, getuid};
 use serde_json::Value;
 
@@ -108,8 +109,8 @@ async fn a_web_page_cannot_lock() {
             "{preflight:?}"
         );
     }
-    let request = "GET /v1/locks HTTP/1.1\r\nHost: rebound.example\r\nConnection: close\r\n\r\n";
-    let answer = api.send_text(0, request).await.expect("it answers");
+    let request = Request::new("GET /v1/locks").host("rebound.example");
+    let answer = request.fetch(&api.addresses[0]).await.expect("it answers");
     assert!(
         answer.status == 403 && answer.body.contains("`Host` header"),
         "{answer:?}"

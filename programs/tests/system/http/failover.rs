@@ -1,8 +1,8 @@
 //! What a client notices when the server is lost that it has used.
 
 use lockservice::testkit::wait_until;
+use lockservice_test_support::http::Request;
 use rustix::process::Signal;
-use tokio::io::AsyncReadExt as _;
 
 use super::api::Api;
 use crate::support::group::{Group, TIMEOUT};
@@ -46,10 +46,10 @@ async fn a_removed_member_closes_the_connection_of_a_request_that_it_refuses() {
     api.group.lockc(&remove).assert().success();
     api.group.logs(1, "removed from its cluster").await;
     assert_eq!(api.group.get(1, "/readyz").await.status, 503);
-    let request = "GET /v1/lock?name=a HTTP/1.1\r\nHost: localhost\r\n\r\n";
-    let answer = api.send_text(1, request).await.expect("it answers");
+    let connection = api.begin(1, Request::new("GET /v1/lock?name=a")).await;
+    let answer = connection.receive_last().await.expect("it answers");
     assert_eq!(answer.status, 503);
-    assert!(answer.headers.contains("connection: close"), "{answer:?}");
+    assert!(answer.is_closing(), "{answer:?}");
 }
 
 /// Its client may be told to ask again, and keeps its place.
@@ -111,11 +111,11 @@ async fn a_member_without_a_leader_responds_to_every_pipelined_request() {
     let mut api = Api::start_on_sockets(Group::cluster()).await;
     api.group.kill(0);
     api.group.kill(1);
-    let request = "POST /v1/sessions HTTP/1.1\r\nHost: localhost\r\n";
-    let requests = format!("{request}\r\n").repeat(3) + request + "Connection: close\r\n\r\n";
-    let mut stream = api.begin(2, &requests).await;
-    let mut responses = String::new();
-    let read = stream.read_to_string(&mut responses).await;
-    read.expect("it responds");
-    assert_eq!(responses.matches("HTTP/1.1 503").count(), 4, "{responses}");
+    let request = Request::new("POST /v1/sessions");
+    let requests = request.to_string().repeat(3) + &request.closing().to_string();
+    let mut connection = api.begin(2, requests).await;
+    for _ in 0..4 {
+        assert_eq!(connection.receive().await.expect("it responds").status, 503);
+    }
+    connection.receive().await.expect_err("it is closed");
 }

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::net::TcpStream;
+use lockservice_test_support::http::{Connection, Request};
 use tokio::time::sleep;
 
 use super::api::Api;
@@ -14,25 +13,15 @@ use crate::support::group::Group;
 const SECONDS: u64 = 70;
 
 /// Renews a session. Returns whether the response keeps the connection.
-async fn renew(connection: &mut BufReader<TcpStream>, session: &str) -> bool {
-    let request = format!(
-        "POST /v1/sessions/renew HTTP/1.1\r\nHost: localhost\r\nLock-Session: {session}\r\n\
-         Content-Length: 0\r\n\r\n"
+async fn renew(connection: &mut Connection, session: &str) -> bool {
+    let request = Request::new("POST /v1/sessions/renew").session(session);
+    let response = connection.ask(request.body("")).await;
+    let response = response.expect("the connection is not closed without notice");
+    assert!(
+        response.status == 200 && !response.body.is_empty(),
+        "{response:?}"
     );
-    let sent = connection.write_all(request.as_bytes()).await;
-    sent.expect("it is open");
-    let mut head = String::new();
-    while !head.ends_with("\r\n\r\n") {
-        let read = connection.read_line(&mut head).await.expect("it is open");
-        assert_ne!(read, 0, "the connection was closed without notice");
-    }
-    assert!(head.starts_with("HTTP/1.1 200"), "{head}");
-    let length = head
-        .lines()
-        .find_map(|it| it.strip_prefix("content-length: "));
-    let mut body = vec![0; length.expect("a body").parse().expect("a number")];
-    connection.read_exact(&mut body).await.expect("it is open");
-    !head.contains("connection: close")
+    !response.is_closing()
 }
 
 /// Renews after each pause, without a retry. Returns how many connections that has taken.
@@ -45,8 +34,7 @@ async fn hold(api: &Api, pause: u64) -> usize {
             sleep(Duration::from_secs(pause)).await;
         }
         if kept.is_none() {
-            let stream = TcpStream::connect(&api.addresses[0]).await;
-            kept = Some(BufReader::new(stream.expect("it listens")));
+            kept = Some(api.connect(0).await);
             connections += 1;
         }
         if !renew(kept.as_mut().expect("it is connected"), &session).await {

@@ -1,10 +1,9 @@
 //! How the requests of one session, and of several, share locks.
 
 use futures::future::join_all;
+use lockservice_test_support::http::Request;
 use rustix::process::Signal;
 use serde_json::json;
-use tokio::io::AsyncWriteExt as _;
-use tokio::net::TcpStream;
 
 use super::api::Api;
 use crate::support::group::Group;
@@ -61,19 +60,10 @@ async fn a_client_that_hangs_up_continues_at_its_place_in_the_queue() {
         api.open(0, "").await,
     ];
     api.acquire(0, &holder, "name=job").await;
-    let mut stream = TcpStream::connect(&api.addresses[0])
-        .await
-        .expect("it listens");
-    let request = format!(
-        "POST /v1/locks/acquire?name=job&wait=60s HTTP/1.1\r\nHost: localhost\r\nLock-Session: \
-         {first}\r\n\r\n"
-    );
-    stream
-        .write_all(request.as_bytes())
-        .await
-        .expect("it reads");
+    let request = Request::new("POST /v1/locks/acquire?name=job&wait=60s").session(&first);
+    let connection = api.begin(0, request).await;
     api.has_waiters(0, "job", 1).await;
-    drop(stream);
+    drop(connection);
 
     let waits = async {
         let token = api.acquire(0, &second, "name=job&wait=60s").await;

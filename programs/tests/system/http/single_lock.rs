@@ -2,6 +2,7 @@
 
 use futures::future::join_all;
 use lockservice::testkit::wait_until;
+use lockservice_test_support::http::Request;
 use rustix::process::Signal;
 use serde_json::json;
 
@@ -56,7 +57,7 @@ async fn a_refusal_and_an_abandoned_wait_leave_no_session() {
             assert_eq!((status, &refused["error"]), (409, &"held".into()));
             has_sessions(&api, 1).await;
         }
-        let request = "POST /v1/locks/acquire?name=a&lease=1h&wait=1h HTTP/1.1\r\n\r\n";
+        let request = Request::new("POST /v1/locks/acquire?name=a&lease=1h&wait=1h");
         let waiter = api.begin(1, request).await;
         api.has_waiters(0, "a", 1).await;
         let full = api.send(1, "POST /v1/locks/acquire", "", "name=b&lease=1h");
@@ -77,7 +78,7 @@ async fn a_server_that_is_stopped_closes_the_sessions_of_its_waiting_requests() 
             let api = Api::start_on_sockets(group).await;
             let other = 1 - stopped;
             api.acquire(0, "", "name=a&lease=1h").await;
-            let request = "POST /v1/locks/acquire?name=a&lease=1h&wait=1h HTTP/1.1\r\n\r\n";
+            let request = Request::new("POST /v1/locks/acquire?name=a&lease=1h&wait=1h");
             let _waiter = api.begin(stopped, request).await;
             api.has_waiters(other, "a", 1).await;
             api.group.signal(stopped, Signal::TERM);

@@ -1,11 +1,8 @@
 //! A pair or a cluster whose servers speak HTTP, and requests to them.
 
-use std::io;
-
+use lockservice_test_support::http::{Request, Response};
 use lockservice_test_support::testbed::{Testbed, layer};
 use serde_json::Value;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::net::UnixStream;
 
 use super::whole::wait_until_whole;
 
@@ -21,14 +18,6 @@ pub(crate) struct Group {
 }
 
 layer!(Group);
-
-/// The answer to an HTTP request.
-#[derive(Debug)]
-pub(crate) struct Answer {
-    pub(crate) status: u16,
-    pub(crate) headers: String,
-    pub(crate) body: String,
-}
 
 impl Group {
     /// Makes room for a pair. No server runs yet.
@@ -60,7 +49,7 @@ impl Group {
     pub(crate) async fn start_next(&mut self) {
         let server = self.started;
         let name = self.names[self.started];
-        let admin = self.socket(&format!("admin-{name}"));
+        let admin = self.admin(server);
         let options = self.options.iter().map(|option| option.replace("{}", name));
         let lockd = self.lockd(server).args(["--admin", &admin]).args(options);
         self.spawn(server, lockd);
@@ -79,18 +68,21 @@ impl Group {
         wait_until_whole(TIMEOUT, async || self.get(0, "/whole").await).await;
     }
 
-    pub(crate) async fn get(&self, server: usize, path: &str) -> Answer {
-        let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n");
-        self.request(server, &request).await
+    pub(crate) async fn get(&self, server: usize, path: &str) -> Response {
+        self.request(server, Request::new(&format!("GET {path}")))
+            .await
     }
 
-    /// Sends a request without its last header and its end.
-    pub(crate) async fn request(&self, server: usize, request: &str) -> Answer {
-        let path = self.path().join(format!("admin-{}", self.names[server]));
-        let stream = UnixStream::connect(path).await.expect("it listens");
-        let request = format!("{request}Connection: close\r\n\r\n");
-        let answer = exchange(stream, &request).await;
-        answer.expect("it answers")
+    /// Sends a request to the admin listener of a server.
+    pub(crate) async fn request(&self, server: usize, request: Request<'_>) -> Response {
+        request
+            .fetch(&self.admin(server))
+            .await
+            .expect("it answers")
+    }
+
+    fn admin(&self, server: usize) -> String {
+        self.socket(&format!("admin-{}", self.names[server]))
     }
 
     pub(crate) async fn json(&self, server: usize, path: &str) -> Value {
@@ -98,22 +90,4 @@ impl Group {
         assert_eq!(answer.status, 200, "{answer:?}");
         serde_json::from_str(&answer.body).expect("JSON")
     }
-}
-
-/// Sends a request that closes the connection, and reads the answer.
-pub(crate) async fn exchange(
-    mut stream: impl AsyncRead + AsyncWrite + Unpin,
-    request: &str,
-) -> io::Result<Answer> {
-    stream.write_all(request.as_bytes()).await?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await?;
-    let (headers, body) = answer
-        .split_once("\r\n\r\n")
-        .ok_or(io::ErrorKind::UnexpectedEof)?;
-    Ok(Answer {
-        status: headers[9..12].parse().expect("a status"),
-        headers: headers.to_owned(),
-        body: body.to_owned(),
-    })
 }

@@ -4,10 +4,9 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use lockservice::clerk::{ServerReport, is_whole};
+use lockservice_test_support::http::Response;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
-
-use super::group::Answer;
 
 /// A fetch may start a process, so the pause between two grows with the wait.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
@@ -48,7 +47,7 @@ impl Status for Vec<ServerReport> {
 }
 
 /// The answer to `GET /whole`.
-impl Status for Answer {
+impl Status for Response {
     fn is_whole(&self) -> bool {
         self.status == 200
     }

@@ -59,21 +59,21 @@ async fn from_other_machines_administrators_get_every_page_and_monitors_the_metr
         .await
         .expect_err("its CA is not trusted");
     let [ops, app] = ["ops", "app"].map(|name| pair.ca.client(name));
-    for (client, status) in [(Some(&ops), "200"), (Some(&app), "403"), (None, "403")] {
+    for (client, status) in [(Some(&ops), 200), (Some(&app), 403), (None, 403)] {
         let answer = get(client, &address, "/metrics").await.expect("an answer");
-        assert_eq!(answer.split(' ').nth(1), Some(status), "{answer}");
+        assert_eq!(answer.status, status, "{answer:?}");
     }
 
     let monitor = pair.ca.client("monitor");
-    for (path, status) in [("/metrics", "200"), ("/", "403"), ("/api/v1/locks", "403")] {
+    for (path, status) in [("/metrics", 200), ("/", 403), ("/api/v1/locks", 403)] {
         let answer = get(Some(&monitor), &address, path).await.expect(path);
-        assert_eq!(answer.split(' ').nth(1), Some(status), "{path}: {answer}");
+        assert_eq!(answer.status, status, "{path}: {answer:?}");
     }
 
     let handshakes = async || {
         let metrics = get(Some(&ops), &address, "/metrics").await;
         let metrics = metrics.expect("an answer");
-        let mut lines = metrics.lines();
+        let mut lines = metrics.body.lines();
         let count = lines.find_map(|it| it.strip_prefix("lockd_tls_handshake_seconds_count "));
         count.expect("it is there").parse::<u64>().expect("a count")
     };
@@ -97,17 +97,17 @@ async fn a_load_balancer_without_a_certificate_gets_the_health_checks_and_nothin
     let anonymous = client(&identity, Oddity::HttpWithoutCertificate);
     for tls in [None, Some(anonymous)] {
         for (path, status) in [
-            ("/livez", "200"),
-            ("/readyz", "503"), // The server waits for its peer.
-            ("/", "403"),
-            ("/whole", "403"),
-            ("/metrics", "403"),
-            ("/api/v1/locks", "403"),
-            ("/api/v1/events?/readyz", "403"),
-            ("/readyz/../metrics", "403"),
+            ("/livez", 200),
+            ("/readyz", 503), // The server waits for its peer.
+            ("/", 403),
+            ("/whole", 403),
+            ("/metrics", 403),
+            ("/api/v1/locks", 403),
+            ("/api/v1/events?/readyz", 403),
+            ("/readyz/../metrics", 403),
         ] {
             let answer = get_with(tls.clone(), &address, path).await.expect(path);
-            assert_eq!(answer.split(' ').nth(1), Some(status), "{path}: {answer}");
+            assert_eq!(answer.status, status, "{path}: {answer:?}");
         }
     }
 }
@@ -137,11 +137,11 @@ async fn under_a_policy_a_local_user_without_a_certificate_reads_no_names() {
     for path in open.into_iter().chain(closed.iter().map(String::as_str)) {
         for (client, is_admin) in [(Some(&ops), true), (Some(&app), false), (None, false)] {
             let answer = get(client, &address, path).await.expect(path);
-            let is_refused = answer.split(' ').nth(1) == Some("403");
+            let is_refused = answer.status == 403;
             let may = is_admin || open.contains(&path);
-            assert_eq!(is_refused, !may, "{path}: {answer}");
+            assert_eq!(is_refused, !may, "{path}: {answer:?}");
         }
     }
     let page = get(None, &address, "/").await.expect("an answer");
-    assert!(page.contains("ssh -L"), "{page}");
+    assert!(page.body.contains("ssh -L"), "{page:?}");
 }

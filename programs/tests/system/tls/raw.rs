@@ -4,6 +4,7 @@ use std::fs;
 use std::io;
 use std::sync::Arc;
 
+use lockservice_test_support::http::{Connection, Request, Response};
 use rustls::client::Resumption;
 use rustls::crypto::{SupportedKxGroup, ring};
 use rustls::pki_types::pem::PemObject as _;
@@ -96,7 +97,7 @@ pub(crate) async fn get(
     identity: Option<&Identity>,
     address: &str,
     path: &str,
-) -> io::Result<String> {
+) -> io::Result<Response> {
     get_with(identity.map(|it| client(it, Oddity::Http)), address, path).await
 }
 
@@ -105,18 +106,13 @@ pub(crate) async fn get_with(
     tls: Option<TlsConnector>,
     address: &str,
     path: &str,
-) -> io::Result<String> {
-    let mut stream = TcpStream::connect(address).await?;
-    let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
-    let mut answer = String::new();
-    if let Some(tls) = tls {
-        let name = ServerName::try_from(HOSTS[0]).expect("an address");
-        let mut stream = tls.connect(name, stream).await?;
-        stream.write_all(request.as_bytes()).await?;
-        stream.read_to_string(&mut answer).await?;
-    } else {
-        stream.write_all(request.as_bytes()).await?;
-        stream.read_to_string(&mut answer).await?;
-    }
-    Ok(answer)
+) -> io::Result<Response> {
+    let stream = TcpStream::connect(address).await?;
+    let name = ServerName::try_from(HOSTS[0]).expect("an address");
+    let connection = match tls {
+        Some(tls) => Connection::over(tls.connect(name, stream).await?),
+        None => Connection::over(stream),
+    };
+    let line = format!("GET {path}");
+    Request::new(&line).host(address).fetch_on(connection).await
 }

@@ -8,13 +8,11 @@ use futures::future::join_all;
 use lockservice::internals::rpc::{Purpose, dial};
 use lockservice::testkit::{Reserved, wait_until};
 use lockservice::{Addr, Network, SystemNetwork};
+use lockservice_test_support::http::{Connection, Request};
 use rcgen::CertificateParams;
 use rustix::process::Signal;
 use time::OffsetDateTime;
-use tokio::io::{
-    AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader, DuplexStream,
-    copy_bidirectional, duplex,
-};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, copy_bidirectional, duplex};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::client::TlsStream;
@@ -136,7 +134,7 @@ impl Site {
         let name = HOSTS[0].try_into().expect("an address");
         let connecting = client(&self.app, Oddity::Http).connect(name, stream.expect("it listens"));
         Http {
-            stream: BufReader::new(connecting.await.expect("a handshake")),
+            connection: Connection::over(connecting.await.expect("a handshake")),
             token: ["", "Authorization: Bearer 0123456789abcdef\r\n"][usize::from(has_token)],
         }
     }
@@ -158,34 +156,21 @@ async fn expiry() {
 
 /// An HTTP connection that is kept alive.
 struct Http {
-    stream: BufReader<TlsStream<TcpStream>>,
+    connection: Connection,
     token: &'static str,
 }
 
 impl Http {
     async fn send(&mut self, line: &str) {
-        let request = format!("{line} HTTP/1.1\r\nHost: localhost\r\n{}\r\n", self.token);
+        let request = Request::new(line).headers(self.token);
         // The server may have closed the connection, which `status` detects.
-        let _ = self.stream.write_all(request.as_bytes()).await;
-        let _ = self.stream.flush().await;
+        let _ = self.connection.send(request).await;
     }
 
     /// Reads a response, and returns its status, or `None` if the connection is closed.
     async fn status(&mut self) -> Option<u16> {
-        let response = async {
-            let mut head = String::new();
-            while !head.ends_with("\r\n\r\n") {
-                let read = self.stream.read_line(&mut head).await;
-                read.ok().filter(|&length| length > 0)?;
-            }
-            let length = head
-                .lines()
-                .find_map(|it| it.strip_prefix("content-length: "));
-            let mut body = vec![0; length?.parse().ok()?];
-            self.stream.read_exact(&mut body).await.ok()?;
-            head[9..12].parse().ok()
-        };
-        timeout(TIMEOUT, response).await.expect("it ends in time")
+        let response = timeout(TIMEOUT, self.connection.receive()).await;
+        Some(response.expect("it ends in time").ok()?.status)
     }
 
     async fn ask(&mut self, line: &str) -> Option<u16> {
@@ -317,15 +302,12 @@ async fn a_reload_during_the_handshake_is_noticed() {
 
         let site = Site::start(withdrawal).await;
         let address = site.http.addr().to_string();
-        let mut stream = connect_during_withdrawal(&site, &address, Oddity::Http).await;
-        let request = format!("{} HTTP/1.1\r\nHost: {address}\r\n\r\n", acquire("late"));
-        stream
-            .write_all(request.as_bytes())
-            .await
-            .expect("it is sent");
-        let mut status = [0; 12];
-        stream.read_exact(&mut status).await.expect("a response");
-        assert_eq!(&status, b"HTTP/1.1 503", "{withdrawal:?}");
+        let stream = connect_during_withdrawal(&site, &address, Oddity::Http).await;
+        let line = acquire("late");
+        let response = Connection::over(stream)
+            .ask(Request::new(&line).host(&address))
+            .await;
+        assert_eq!(response.expect("a response").status, 503, "{withdrawal:?}");
     }
 }
 

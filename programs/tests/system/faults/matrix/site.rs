@@ -11,14 +11,14 @@ use std::path::PathBuf;
 use std::process::Output;
 
 use lockservice::testkit::{Process, Proxy, wait_until};
+use lockservice_test_support::http::Request;
 use lockservice_test_support::launch::Launch;
 use lockservice_test_support::testbed::Testbed;
 use serde_json::Value;
-use tokio::net::UnixStream;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use crate::support::group::{TIMEOUT, exchange};
+use crate::support::group::TIMEOUT;
 use crate::support::whole::wait_until_whole;
 
 /// The socket of each server, and then those to which they move.
@@ -355,9 +355,8 @@ impl Site {
         if self.servers[number].is_hung {
             return None;
         }
-        let stream = UnixStream::connect(self.path(number).join("admin")).await;
-        let request =
-            format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
-        Some(exchange(stream.ok()?, &request).await.ok()?.body)
+        let admin = self.testbed.socket(&format!("{number}/admin"));
+        let answer = Request::new(&format!("GET {path}")).fetch(&admin).await;
+        Some(answer.ok()?.body)
     }
 }

@@ -1,7 +1,9 @@
 //! Renewals and releases come first: with each limit and quota used up, at each entrance, at a
 //! leader and at a relay, on a pair, and with `--include-ignored` also on a cluster.
 
+use std::fmt::Display;
 use std::fs;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -17,11 +19,10 @@ use lockservice::service::{Answer, Request};
 use lockservice::testkit::wait_until;
 use lockservice::transport::SystemNetwork;
 use lockservice::types::{ClientId, Lease, Seq};
+use lockservice_test_support::http::{self, Connection, Response};
 use rustix::process::getuid;
 use serde_json::{Value, json};
 use tarpc::client::Config;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::UnixStream;
 use tokio::task::JoinSet;
 use tokio::time::{interval, timeout};
 
@@ -221,34 +222,32 @@ async fn row<L>(
     }
 }
 
+const fn short_request() -> http::Request<'static> {
+    http::Request::new("GET /v1/lock?name=a")
+}
+
 /// Opens connections that send `text`, and read nothing.
-async fn crowd(api: &Api, server: usize, count: usize, text: &str) -> Vec<UnixStream> {
+async fn crowd(api: &Api, server: usize, count: usize, text: impl Display) -> Vec<Connection> {
     let mut streams = Vec::new();
     for _ in 0..count {
-        streams.push(api.begin(server, text).await);
+        streams.push(api.begin(server, &text).await);
     }
     streams
 }
 
-/// Waits for a response on one of the connections, or for its end. Returns its first bytes.
-async fn first_response(streams: &mut [UnixStream]) -> String {
-    let reads = streams.iter_mut().map(|stream| {
-        Box::pin(async {
-            let mut bytes = vec![0; 4_096];
-            let count = stream.read(&mut bytes).await.unwrap_or_default();
-            String::from_utf8_lossy(&bytes[..count]).into_owned()
-        })
-    });
+/// Waits for a response on one of the connections, or for its end.
+async fn first_response(streams: &mut [Connection]) -> io::Result<Response> {
+    let reads = streams.iter_mut().map(|stream| Box::pin(stream.receive()));
     let first = timeout(TIMEOUT, select_all(reads)).await;
     first.expect("one is answered or closed").0
 }
 
-async fn observers(api: &Api, server: usize, count: usize) -> Vec<UnixStream> {
+async fn observers(api: &Api, server: usize, count: usize) -> Vec<Connection> {
     let line = "GET /v1/locks/observe?name=idle";
     let version = api.ask(server, line, "", "").await.1["version"].take();
     let version = version.as_str().expect("a version");
-    let request = format!("{line}&wait=1h&version={version} HTTP/1.1\r\n\r\n");
-    crowd(api, server, count, &request).await
+    let line = format!("{line}&wait=1h&version={version}");
+    crowd(api, server, count, http::Request::new(&line)).await
 }
 
 /// Returns a session, and has another one hold the lock `held`.
@@ -258,17 +257,20 @@ async fn contender(api: &Api, server: usize) -> String {
     session
 }
 
-async fn waiters(api: &Api, server: usize, count: usize) -> Vec<UnixStream> {
+async fn waiters(api: &Api, server: usize, count: usize) -> Vec<Connection> {
     let session = contender(api, server).await;
-    let line = "POST /v1/locks/acquire?name=held&wait=1h HTTP/1.1";
-    let request = format!("{line}\r\nLock-Session: {session}\r\n\r\n");
-    crowd(api, server, count, &request).await
+    let request = http::Request::new("POST /v1/locks/acquire?name=held&wait=1h");
+    crowd(api, server, count, request.session(&session)).await
 }
 
-async fn waits_are_refused(api: &Api, server: usize, streams: &mut [UnixStream], method: &str) {
-    let refused = first_response(streams).await;
-    assert!(refused.starts_with("HTTP/1.1 503"), "{refused}");
-    assert!(refused.contains("waiting HTTP requests, whose limit is 24"));
+async fn waits_are_refused(api: &Api, server: usize, streams: &mut [Connection], method: &str) {
+    let refused = first_response(streams).await.expect("a response");
+    assert_eq!(refused.status, 503, "{refused:?}");
+    assert!(
+        refused
+            .body
+            .contains("waiting HTTP requests, whose limit is 24")
+    );
     reaches(
         api,
         server,
@@ -313,10 +315,11 @@ async fn with_too_many_http_waiters() {
 async fn with_too_many_idle_http_connections() {
     let exhaust = async |api: &Api, server| {
         let mut streams = Vec::new();
+        let request = http::Request::new("POST /v1/sessions");
         for text in [
-            "",
-            "POST /v1/sessions HTTP/1.1\r\nContent-Length: 9\r\n\r\n",
-            "GET /v1/lock?name=a HTTP/1.1\r\n\r\n",
+            String::new(),
+            request.header("Content-Length", 9).to_string(),
+            short_request().to_string(),
         ] {
             streams.extend(crowd(api, server, CROWD, text).await);
         }
@@ -324,7 +327,7 @@ async fn with_too_many_idle_http_connections() {
     };
     row(&[CONNECTIONS], "", exhaust, async |_, _, streams| {
         let unfinished = first_response(&mut streams[CROWD..2 * CROWD]).await;
-        assert_eq!(unfinished, "", "it is closed, and has not timed out");
+        unfinished.expect_err("it is closed, and has not timed out");
     })
     .await;
 }
@@ -540,10 +543,12 @@ async fn an_identity_keeps_no_more_idle_http_connections_than_its_quota() {
     let api = start(Group::pair(), &[], "connections = 3").await;
     let mut streams = Vec::new();
     for number in 0..6 {
-        streams.push(api.begin(0, "GET /v1/lock?name=a HTTP/1.1\r\n\r\n").await);
-        let answer = first_response(&mut streams[number..]).await;
-        assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
-        assert_eq!(answer.contains("connection: close"), number >= 3);
+        streams.push(api.begin(0, short_request()).await);
+        let answer = first_response(&mut streams[number..])
+            .await
+            .expect("a response");
+        assert_eq!(answer.status, 200, "{answer:?}");
+        assert_eq!(answer.is_closing(), number >= 3);
     }
     reaches(&api, 0, &["lockd_identity_usage", "connections"], 3).await;
 }
@@ -551,7 +556,6 @@ async fn an_identity_keeps_no_more_idle_http_connections_than_its_quota() {
 #[tokio::test]
 #[ignore = "takes long: `.ci/run extras` runs it"]
 async fn dormant_http_connections_stay_open_and_count_again_when_they_are_used() {
-    const REQUEST: &str = "HEAD /v1/lock?name=a HTTP/1.1\r\n\r\n";
     let api = start(Group::pair(), &[], "connections = 1").await;
     let are_counted = async |count| {
         for parts in [
@@ -562,21 +566,19 @@ async fn dormant_http_connections_stay_open_and_count_again_when_they_are_used()
             wait_until(&format!("{parts:?} is {count}"), TIMEOUT, is_counted).await;
         }
     };
-    let mut stream = api.begin(0, REQUEST).await;
-    let is_kept = async |stream: &mut UnixStream| {
-        let mut response = Vec::new();
-        while !response.ends_with(b"\r\n\r\n") {
-            response.push(stream.read_u8().await.expect("it is open"));
-        }
-        !String::from_utf8_lossy(&response).contains("connection: close")
+    let mut stream = api.connect(0).await;
+    let is_kept = async |stream: &mut Connection| {
+        let request = http::Request::new("HEAD /v1/lock?name=a");
+        stream.send(request).await.expect("it is open");
+        !stream
+            .receive_head()
+            .await
+            .expect("it is open")
+            .is_closing()
     };
     assert!(is_kept(&mut stream).await);
     are_counted(1).await;
     are_counted(0).await;
-    stream
-        .write_all(REQUEST.as_bytes())
-        .await
-        .expect("it is open");
     assert!(is_kept(&mut stream).await);
     are_counted(1).await;
 }
@@ -585,13 +587,12 @@ async fn dormant_http_connections_stay_open_and_count_again_when_they_are_used()
 #[tokio::test]
 async fn more_short_requests_than_connections_take_turns() {
     let api = start(Group::pair(), &["--max-connections=8"], "").await;
-    let request = "GET /v1/lock?name=a HTTP/1.1\r\n\r\n";
-    let mut burst = crowd(&api, 0, CROWD, request).await;
+    let mut burst = crowd(&api, 0, CROWD, short_request()).await;
     let mut closed = 0;
     for stream in burst.chunks_mut(1) {
-        let answer = first_response(stream).await;
-        assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
-        closed += usize::from(answer.contains("connection: close"));
+        let answer = first_response(stream).await.expect("a response");
+        assert_eq!(answer.status, 200, "{answer:?}");
+        closed += usize::from(answer.is_closing());
     }
     assert!(closed > 0);
 }
