@@ -10,9 +10,11 @@ use clap::ValueEnum;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use lockservice::clerk::{self, Clerk, ClerkBuilder, ServerStatus};
-use lockservice::testkit::{Process, Proxy, Reserved};
+use lockservice::testkit::{Proxy, Reserved};
 use lockservice::transport::{Addr, Network, Servers, SystemNetwork, Tls, TlsFiles};
-use tempfile::TempDir;
+pub(crate) use lockservice_test_support::deployment::Engine;
+use lockservice_test_support::launch::{Launch, programs, succeed};
+use lockservice_test_support::testbed::{Testbed, layer};
 
 use crate::{TIMEOUT, process, wait_for};
 
@@ -21,21 +23,6 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The certificate that `lockc cert init` makes for clients.
 const CLIENT: &str = "client";
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Engine {
-    Pair,
-    Cluster,
-}
-
-impl Engine {
-    const fn servers(self) -> usize {
-        match self {
-            Self::Pair => 2,
-            Self::Cluster => 3,
-        }
-    }
-}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Fault {
@@ -67,7 +54,7 @@ impl Plan {
     pub(crate) fn new(engine: Engine) -> Self {
         Self {
             engine,
-            programs: Path::new(env!("CARGO_BIN_EXE_lockd")).with_file_name(""),
+            programs: programs(),
             host: Ipv4Addr::LOCALHOST,
             has_tls: false,
             has_proxies: false,
@@ -92,12 +79,11 @@ impl Plan {
         let mut deployment = Deployment {
             admin: listeners.clone().map(reserve).collect(),
             http: listeners.map(reserve).collect(),
+            testbed: Testbed::new(&self.programs, process::directory()),
             plan: self,
             servers,
             proxies,
             network: Arc::new(SystemNetwork::default()),
-            processes: Vec::new(),
-            directory: process::directory(),
             _ports: ports,
         };
         deployment.bootstrap().await;
@@ -114,65 +100,64 @@ pub(crate) struct Deployment {
     /// The ports of each server's admin listener and HTTP API, if it has them.
     pub(crate) admin: Vec<Reserved>,
     pub(crate) http: Vec<Reserved>,
-    processes: Vec<Process>,
-    directory: TempDir,
+    testbed: Testbed,
     _ports: Vec<Reserved>,
 }
 
+layer!(Deployment);
+
 impl Deployment {
     async fn bootstrap(&mut self) {
+        let advertised = |(server, address): (usize, &Addr)| {
+            self.proxies
+                .get(server)
+                .map_or(address, Proxy::addr)
+                .to_string()
+        };
+        let addresses = self.servers.addresses().iter().enumerate();
+        self.testbed.addresses = addresses.map(advertised).collect();
         if let Some(directory) = self.certificates() {
-            let mut lockc = process::command(self.plan.programs.join("lockc"));
-            lockc.arg(format!("--servers={}", self.servers));
-            process::output(lockc.args(["cert", "init"]).arg(&directory)).expect("certificates");
+            self.init_tls().await.expect("certificates");
             self.network = client_tls(&directory).over(self.network.clone());
         }
-        let servers = 0..self.plan.engine.servers();
-        self.processes = servers.map(|server| self.spawn(server)).collect();
+        for server in 0..self.size() {
+            self.testbed.spawn(server, self.launch(server));
+        }
         if self.plan.engine == Engine::Cluster {
-            let listens = |member: &Process| member.log().contains("listens on");
-            let all_listen = async || self.processes.iter().all(listens).then_some(());
-            wait_for("listening members", all_listen).await;
-            let mut init = tokio::process::Command::from(self.lockc(&self.advertised()));
-            let output = init.args(["members", "init"]).output().await;
-            let output = output.expect("lockc runs");
-            assert!(output.status.success(), "{output:?}");
+            for server in 0..self.size() {
+                self.logs(server, "listens on").await;
+            }
+            let mut lockc = self.lockc(&self.testbed.servers());
+            lockc.args(["members", "init"]);
+            succeed(lockc).await.expect("a new cluster");
         }
         self.wait_whole().await;
     }
 
-    fn spawn(&self, server: usize) -> Process {
-        let directory = self.directory.path();
-        let advertised = self.advertised();
-        let mut lockd = process::command(self.plan.programs.join("lockd"));
-        match self.plan.engine {
-            Engine::Pair => lockd
-                .arg(["primary", "backup"][server])
-                .arg(format!("--servers={advertised}")),
-            Engine::Cluster => lockd
-                .arg("member")
-                .arg(format!("--data-dir={}", self.data_dir(server).display()))
-                .arg(format!("--advertise={}", advertised.addresses()[server])),
+    fn launch(&self, server: usize) -> Launch {
+        let listen = self.servers.addresses()[server].to_string();
+        let lockd = match self.plan.engine {
+            Engine::Pair => self.lockd(server).args(["--listen", &listen]),
+            Engine::Cluster => self
+                .member(server, &listen)
+                .args(["--advertise", &self.addresses[server]]),
         };
-        lockd.arg(format!("--listen={}", self.servers.addresses()[server]));
-        lockd.args(
-            self.admin
-                .get(server)
-                .map(|it| format!("--admin={}", it.addr())),
-        );
-        lockd.args(
-            self.http
-                .get(server)
-                .map(|it| format!("--http={}", it.addr())),
-        );
-        lockd.args(&self.plan.options);
-        lockd.args((!self.plan.has_tls).then_some("--tls=off"));
-        self.add_tls(&mut lockd, &self.plan.host.to_string());
-        process::start(&format!("lockd-{server}"), &lockd, directory)
-    }
-
-    pub(crate) fn data_dir(&self, server: usize) -> PathBuf {
-        self.directory.path().join(server.to_string())
+        lockd
+            .args(
+                self.admin
+                    .get(server)
+                    .map(|it| format!("--admin={}", it.addr())),
+            )
+            .args(
+                self.http
+                    .get(server)
+                    .map(|it| format!("--http={}", it.addr())),
+            )
+            .args(&self.plan.options)
+            .args((!self.plan.has_tls).then_some("--tls=off"))
+            .args(self.tls(&self.plan.host.to_string()))
+            .under(process::ENDS_WITH_PARENT)
+            .log_to(self.log_file(server))
     }
 
     /// `lockd restore`, for the first server's address.
@@ -180,34 +165,23 @@ impl Deployment {
         let mut lockd = process::command(self.plan.programs.join("lockd"));
         lockd.args(["restore", &format!("--servers={}", self.servers)]);
         lockd.arg(format!("--listen={}", self.servers.addresses()[0]));
-        self.add_tls(&mut lockd, &self.plan.host.to_string());
+        lockd.args(self.tls(&self.plan.host.to_string()));
         lockd
     }
 
-    fn advertised(&self) -> Servers {
-        if self.proxies.is_empty() {
-            return self.servers.clone();
-        }
-        Servers::of(self.proxies.iter().map(|it| it.addr().clone())).expect("distinct addresses")
-    }
-
     pub(crate) fn certificates(&self) -> Option<PathBuf> {
-        self.plan.has_tls.then(|| self.directory.path().join("tls"))
+        self.plan.has_tls.then(|| self.path().join("tls"))
     }
 
-    fn add_tls(&self, command: &mut Command, name: &str) {
-        if let Some(directory) = self.certificates() {
-            let files = tls_files(&directory, name);
-            command.arg("--tls-cert").arg(files.cert);
-            command.arg("--tls-key").arg(files.key);
-            command.arg("--tls-ca").arg(files.ca);
-        }
+    fn tls(&self, name: &str) -> impl Iterator<Item = String> {
+        let options = self.plan.has_tls.then(|| self.tls_options(name));
+        options.into_iter().flatten()
     }
 
     pub(crate) fn lockc(&self, servers: &Servers) -> Command {
         let mut lockc = process::command(self.plan.programs.join("lockc"));
         lockc.arg(format!("--servers={servers}"));
-        self.add_tls(&mut lockc, CLIENT);
+        lockc.args(self.tls(CLIENT));
         lockc
     }
 
@@ -225,7 +199,7 @@ impl Deployment {
     }
 
     pub(crate) fn pids(&self) -> Vec<u32> {
-        self.processes.iter().map(Process::id).collect()
+        (0..self.size()).map(|it| self.process(it).id()).collect()
     }
 
     /// Waits for a leader, and returns its index and status.
@@ -251,7 +225,7 @@ impl Deployment {
 
     /// Returns the time from which the server has answered nothing.
     pub(crate) async fn fail(&mut self, server: usize, fault: Fault) -> SystemTime {
-        let process = &mut self.processes[server];
+        let process = self.process_mut(server);
         let signalled = SystemTime::now();
         match fault {
             Fault::Kill => _ = process.kill(),
@@ -267,8 +241,7 @@ impl Deployment {
 
     /// Replaces the process of a server, and waits until it has caught up.
     pub(crate) async fn restart(&mut self, server: usize) {
-        self.processes[server].kill();
-        self.processes[server] = self.spawn(server);
+        self.respawn(server);
         self.wait_whole().await;
     }
 
@@ -289,10 +262,7 @@ pub(crate) fn port(address: &Addr) -> u16 {
 }
 
 pub(crate) fn client_tls(certificates: &Path) -> Tls {
-    Tls::new(tls_files(certificates, CLIENT)).expect("valid certificates")
-}
-
-fn tls_files(certificates: &Path, name: &str) -> TlsFiles {
     let file = |stem: &str| certificates.join(format!("{stem}.pem"));
-    TlsFiles::new(file(name), file(&format!("{name}-key")), file("ca"))
+    let files = TlsFiles::new(file(CLIENT), file(&format!("{CLIENT}-key")), file("ca"));
+    Tls::new(files).expect("valid certificates")
 }

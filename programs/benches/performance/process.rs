@@ -21,10 +21,14 @@ pub(crate) fn this_program() -> PathBuf {
     std::env::current_exe().expect("the path of this program")
 }
 
-/// A command that the kernel kills when this thread ends, however it ends.
+/// Runs a program that the kernel kills when this thread ends, however it ends.
+pub(crate) const ENDS_WITH_PARENT: [&str; 2] = ["setpriv", "--pdeathsig=KILL"];
+
+/// A command under [`ENDS_WITH_PARENT`].
 pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
-    let mut command = Command::new("setpriv");
-    command.arg("--pdeathsig=KILL").arg(program);
+    let [wrapper, option] = ENDS_WITH_PARENT;
+    let mut command = Command::new(wrapper);
+    command.arg(option).arg(program);
     command
 }
 

@@ -52,13 +52,15 @@ impl Scene<'_> {
     ) -> Verdict {
         let preparing = Some(servers.prepare());
         let starting = Some(starting.acquire().await?);
-        let mut rpc = servers.site.rpc();
-        let mut http = servers.site.http();
+        let mut rpc = servers.deployment.ports.rpc.clone();
+        let mut http = servers.deployment.ports.http.clone();
         let mut proxies = Vec::new();
         if situation.has_proxies {
             proxies = interpose(rpc.iter_mut().chain(&mut http)).await?;
         }
-        let variables = servers.site.variables(situation.identity, &rpc, &http);
+        let variables = servers
+            .deployment
+            .variables(situation.identity, &rpc, &http, false);
         let launcher = Launcher::new(name, situation, way, variables)?;
         let (driver, driving) = Driver::new(way, &launcher);
         let mut scene = Scene {

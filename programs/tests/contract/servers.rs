@@ -3,27 +3,24 @@
 use std::cell::RefCell;
 use std::fmt::Write as _;
 use std::fs;
-use std::path::Path;
 
-use lockservice::testkit::Process;
 use lockservice::transport::Addr;
-use lockservice::{Clerk, ClerkBuilder, Error, LockGuard, Unavailable};
-use lockservice_test_support::deployment::{
-    Access, Engine, Ports, Variables, builder_from, leader_once_whole, tls_options,
-};
+use lockservice::{Clerk, Error, LockGuard, Unavailable};
+use lockservice_test_support::deployment::{Deployment, Engine};
+use lockservice_test_support::launch::{programs, succeed};
+use lockservice_test_support::testbed::Testbed;
 use lockservice_test_support::wait::{PATIENCE, Verdict, ensure, until};
-use rustix::process::{Pid, Signal, kill_process};
-use tempfile::TempDir;
-use tokio::process::Command;
+use rustix::process::Signal;
 use tokio::sync::{OnceCell, watch};
 
 use crate::situations::LONG_LEASE;
 
 pub(crate) const LOCKC: &str = env!("CARGO_BIN_EXE_lockc");
-const LOCKD: &str = env!("CARGO_BIN_EXE_lockd");
 
-/// The identities of [`Fault::Policy`]. The first is the judge's; the others say what strikes them.
-const IDENTITIES: [&str; 4] = ["judge", "sessions", "calls", "leaver"];
+const JUDGE: &str = "judge";
+
+/// The identities of [`Fault::Policy`]. Apart from the judge's, they say what strikes them.
+const IDENTITIES: [&str; 4] = [JUDGE, "sessions", "calls", "leaver"];
 
 /// The files that [`Fault::Policy`] puts in place.
 const NEXT_CRL: &str = "tls/revoked.crl";
@@ -46,6 +43,33 @@ pub(crate) enum Fault {
     None,
 }
 
+impl Fault {
+    /// Returns after how many seconds a server gives a peer up.
+    ///
+    /// Long timeouts keep a busy machine from causing a failover, which in a pair would be a split
+    /// brain. A cluster whose leader is to fail keeps the default election timeout, because each
+    /// failed election takes longer than the last.
+    const fn silence(self, engine: Engine) -> u32 {
+        match (self, engine) {
+            (Self::LeaderHung | Self::LeaderKilled, Engine::Cluster) => 1,
+            (Self::LeaderHung, Engine::Pair) => 2,
+            _ => 20,
+        }
+    }
+
+    /// Returns the further options of `lockd`, whose limits have room for so many cells.
+    fn options(self, cells: usize) -> Vec<String> {
+        match self {
+            // A cell has up to three sessions.
+            Self::SessionLimit => vec![format!("--max-clients={}", 3 * cells + 8)],
+            // A cell has up to two connections, and HTTP may use only 25 % of the limit.
+            Self::ConnectionLimit => vec![format!("--max-connections={}", 8 * cells + 16)],
+            Self::Policy => vec!["--tls-crl=crl".into(), "--access=access".into()],
+            _ => Vec::new(),
+        }
+    }
+}
+
 /// A pair or a cluster.
 pub(crate) struct Servers {
     pub(crate) judge: Clerk,
@@ -56,15 +80,8 @@ pub(crate) struct Servers {
     /// Has a receiver for each cell that is not ready for the fault.
     preparing: watch::Sender<()>,
     struck: OnceCell<Verdict>,
-    pub(crate) site: Site,
-}
-
-/// The processes of [`Servers`], with their addresses and files.
-pub(crate) struct Site {
     fault: Fault,
-    processes: Vec<Process>,
-    ports: Ports,
-    dir: TempDir,
+    pub(crate) deployment: Deployment,
 }
 
 /// Delays the fault until it is dropped.
@@ -73,9 +90,22 @@ pub(crate) type Preparing = watch::Receiver<()>;
 impl Servers {
     /// Starts servers whose limits have room for so many cells.
     pub(crate) async fn start(engine: Engine, fault: Fault, cells: usize) -> Verdict<Self> {
-        let site = Site::start(engine, fault, cells).await?;
-        site.leader().await?;
-        let judge = site.client(IDENTITIES[0], &site.rpc())?;
+        // The data is kept in memory if possible, because a sync on a busy disk can stall a cluster
+        // for a whole lease.
+        let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())?;
+        let has_policy = fault == Fault::Policy;
+        let deployment =
+            Deployment::new(Testbed::new(&programs(), dir), engine, has_policy).await?;
+        if has_policy {
+            create_policy(&deployment).await?;
+        }
+        deployment.start(fault.silence(engine), |lockd| {
+            lockd.args(fault.options(cells))
+        });
+        deployment.leader_once_whole(JUDGE).await?;
+        let judge = deployment
+            .client(JUDGE, &deployment.ports.rpc)?
+            .timeout(PATIENCE);
         let judge = judge.lease(LONG_LEASE).connect().await?;
         Ok(Self {
             _session: judge.acquire("judge").await?,
@@ -83,7 +113,8 @@ impl Servers {
             crowd: RefCell::default(),
             preparing: watch::Sender::new(()),
             struck: OnceCell::new(),
-            site,
+            fault,
+            deployment,
         })
     }
 
@@ -98,29 +129,36 @@ impl Servers {
     }
 
     async fn strike(&self) -> Verdict {
-        let site = &self.site;
-        match site.fault {
-            Fault::LeaderHung => site.signal(site.leader().await?, Signal::STOP),
-            Fault::LeaderKilled => site.signal(site.leader().await?, Signal::KILL),
-            Fault::SessionLimit => self.fill(IDENTITIES[0], &site.rpc()).await,
+        let rpc = &self.deployment.ports.rpc;
+        match self.fault {
+            Fault::LeaderHung => self.signal_leader(Signal::STOP).await,
+            Fault::LeaderKilled => self.signal_leader(Signal::KILL).await,
+            Fault::SessionLimit => self.fill(JUDGE, rpc).await,
             Fault::ConnectionLimit => {
-                for server in site.rpc() {
-                    self.fill(IDENTITIES[0], &[server]).await?;
+                for server in rpc.chunks(1) {
+                    self.fill(JUDGE, server).await?;
                 }
                 Ok(())
             }
             Fault::Policy => {
-                site.tighten_policy().await?;
-                self.fill("sessions", &site.rpc()).await
+                tighten_policy(&self.deployment).await?;
+                self.fill("sessions", rpc).await
             }
             Fault::None => Ok(()),
         }
     }
 
+    async fn signal_leader(&self, signal: Signal) -> Verdict {
+        let leader = self.deployment.leader_once_whole(JUDGE).await?;
+        self.deployment.testbed().signal(leader, signal);
+        Ok(())
+    }
+
     /// Connects clients until one is refused.
     async fn fill(&self, identity: &str, servers: &[Addr]) -> Verdict {
         loop {
-            let connected = self.site.client(identity, servers)?.connect().await;
+            let client = self.deployment.client(identity, servers)?;
+            let connected = client.timeout(PATIENCE).connect().await;
             match connected.map_err(Error::from) {
                 Ok(clerk) => self.crowd.borrow_mut().push(clerk),
                 Err(error) => {
@@ -134,141 +172,46 @@ impl Servers {
     }
 }
 
-impl Site {
-    async fn start(engine: Engine, fault: Fault, cells: usize) -> Verdict<Self> {
-        let mut site = Self {
-            fault,
-            processes: Vec::new(),
-            ports: Ports::reserve(engine.servers())?,
-            // The data is kept in memory if possible, because a sync on a busy disk can stall a
-            // cluster for a whole lease.
-            dir: tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())?,
-        };
-        if fault == Fault::Policy {
-            site.create_policy().await?;
+async fn create_policy(deployment: &Deployment) -> Verdict {
+    let dir = &deployment.dir;
+    let cert = |verb, name| {
+        succeed(
+            deployment
+                .testbed()
+                .lockc_command(&["cert", verb, "tls", name]),
+        )
+    };
+    let mut policy = "[role.all]\n'*' = ['lock', 'look', 'break']\n".to_owned();
+    // A first revocation creates the CRL file, which `--tls-crl` needs when a server starts.
+    cert("revoke", "client").await?;
+    for name in IDENTITIES {
+        cert("client", name).await?;
+        // The files are copied, because revoking a certificate removes them.
+        for file in [format!("{name}.pem"), format!("{name}-key.pem")] {
+            fs::copy(dir.join("tls").join(&file), dir.join(file))?;
         }
-        for server in 0..engine.servers() {
-            let words = site.command_line(engine, server, cells);
-            let log = site.dir.path().join(format!("log{server}"));
-            let process = Process::start("lockd", "env".as_ref(), words, log)?;
-            site.processes.push(process);
-        }
-        Ok(site)
+        writeln!(
+            policy,
+            "[[identity]]\nname = '{name}'\nsan = ['{name}']\nroles = ['all']"
+        )?;
     }
+    fs::copy(dir.join(NEXT_CRL), dir.join("crl"))?;
+    cert("revoke", "leaver").await?;
+    fs::write(dir.join("access"), &policy)?;
+    Ok(fs::write(dir.join(NEXT_POLICY), policy + QUOTAS)?)
+}
 
-    /// Returns the arguments of `env` that run a server.
-    fn command_line(&self, engine: Engine, server: usize, cells: usize) -> Vec<String> {
-        let dir = self.dir.path().display();
-        // Long timeouts keep a busy machine from causing a failover, which in a pair would be a
-        // split brain. A cluster whose leader is to fail keeps the default election timeout,
-        // because each failed election takes longer than the last.
-        let silence = match (self.fault, engine) {
-            (Fault::LeaderHung | Fault::LeaderKilled, Engine::Cluster) => 1,
-            (Fault::LeaderHung, Engine::Pair) => 2,
-            _ => 20,
-        };
-        let mut words = vec!["-i".to_owned(), LOCKD.to_owned()];
-        words.extend(engine.arguments(&self.ports, self.path(), server, silence));
-        match self.fault {
-            // A cell has up to three sessions.
-            Fault::SessionLimit => words.push(format!("--max-clients={}", 3 * cells + 8)),
-            // A cell has up to two connections, and HTTP may use only 25 % of the limit.
-            Fault::ConnectionLimit => words.push(format!("--max-connections={}", 8 * cells + 16)),
-            Fault::Policy => {
-                words.extend(tls_options(self.path()));
-                words.push(format!("--tls-crl={dir}/crl"));
-                words.push(format!("--access={dir}/access"));
-            }
-            _ => {}
-        }
-        words
+async fn tighten_policy(deployment: &Deployment) -> Verdict {
+    for (next, file) in [(NEXT_CRL, "crl"), (NEXT_POLICY, "access")] {
+        fs::rename(deployment.dir.join(next), deployment.dir.join(file))?;
     }
-
-    pub(crate) fn rpc(&self) -> Vec<Addr> {
-        self.ports.rpc.clone()
+    let servers = 0..deployment.engine.servers();
+    for server in servers.clone() {
+        deployment.testbed().signal(server, Signal::HUP);
     }
-
-    pub(crate) fn http(&self) -> Vec<Addr> {
-        self.ports.http.clone()
-    }
-
-    /// Returns the variables by which a client reaches the servers at these addresses alone.
-    pub(crate) fn variables(&self, identity: &str, rpc: &[Addr], http: &[Addr]) -> Variables {
-        let access = Access {
-            rpc,
-            http,
-            discovers: false,
-            certificate: (self.fault == Fault::Policy).then(|| (self.path(), identity)),
-        };
-        access.variables()
-    }
-
-    fn client(&self, identity: &str, servers: &[Addr]) -> Verdict<ClerkBuilder> {
-        Ok(builder_from(&self.variables(identity, servers, &[]))?.timeout(PATIENCE))
-    }
-
-    /// Runs `lockc` in the servers' directory.
-    async fn lockc(&self, words: &str) -> Verdict {
-        let mut lockc = Command::new(LOCKC);
-        lockc
-            .env_clear()
-            .current_dir(&self.dir)
-            .args(words.split(' '));
-        lockc.envs(self.variables(IDENTITIES[0], &self.rpc(), &[]));
-        let output = lockc.output().await?;
-        ensure!(output.status.success(), "lockc {words}: {output:?}");
-        Ok(())
-    }
-
-    /// Waits until any server can be lost, and returns the one that leads.
-    async fn leader(&self) -> Verdict<usize> {
-        let variables = self.variables(IDENTITIES[0], &self.rpc(), &[]);
-        let leader = leader_once_whole(&builder_from(&variables)?.connect_lazily()?).await;
-        Ok(leader.map_err(|error| format!("{error:?}:\n{}", self.processes[0].log()))?)
-    }
-
-    fn signal(&self, server: usize, signal: Signal) -> Verdict {
-        let pid = Pid::from_raw(self.processes[server].id().cast_signed());
-        Ok(kill_process(pid.expect("not zero"), signal)?)
-    }
-
-    async fn create_policy(&self) -> Verdict {
-        let mut policy = "[role.all]\n'*' = ['lock', 'look', 'break']\n".to_owned();
-        self.lockc("cert init tls").await?;
-        // A first revocation creates the CRL file, which `--tls-crl` needs when a server starts.
-        self.lockc("cert revoke tls client").await?;
-        for name in IDENTITIES {
-            self.lockc(&format!("cert client tls {name}")).await?;
-            // The files are copied, because revoking a certificate removes them.
-            for file in [format!("{name}.pem"), format!("{name}-key.pem")] {
-                fs::copy(self.path().join("tls").join(&file), self.path().join(file))?;
-            }
-            writeln!(
-                policy,
-                "[[identity]]\nname = '{name}'\nsan = ['{name}']\nroles = ['all']"
-            )?;
-        }
-        fs::copy(self.path().join(NEXT_CRL), self.path().join("crl"))?;
-        self.lockc("cert revoke tls leaver").await?;
-        fs::write(self.path().join("access"), &policy)?;
-        Ok(fs::write(self.path().join(NEXT_POLICY), policy + QUOTAS)?)
-    }
-
-    async fn tighten_policy(&self) -> Verdict {
-        for (next, file) in [(NEXT_CRL, "crl"), (NEXT_POLICY, "access")] {
-            fs::rename(self.path().join(next), self.path().join(file))?;
-        }
-        for server in 0..self.processes.len() {
-            self.signal(server, Signal::HUP)?;
-        }
-        let has_reloaded = |it: &Process| it.log().contains("the access policy have changed");
-        until("the reload", async || {
-            Ok(self.processes.iter().all(has_reloaded))
-        })
-        .await
-    }
-
-    fn path(&self) -> &Path {
-        self.dir.path()
-    }
+    let has_reloaded = |server| {
+        let log = deployment.testbed().log(server);
+        log.contains("the access policy have changed")
+    };
+    until("the reload", async || Ok(servers.clone().all(has_reloaded))).await
 }

@@ -41,10 +41,7 @@ impl Fixture {
     }
 
     pub(crate) fn start(&mut self, server: usize) {
-        let mut lockd = self.lockd(server).after(self.groups[server].join());
-        if self.size() > 2 {
-            lockd = lockd.args(["--bootstrap", "--servers", &self.list()]);
-        }
+        let lockd = self.bootstrapping(server).after(self.groups[server].join());
         self.spawn(server, lockd);
     }
 

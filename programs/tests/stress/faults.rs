@@ -18,6 +18,7 @@ use crate::controls::grants;
 use crate::history::{Effect, Span};
 use crate::load::{self, one_in, pause, pick};
 use crate::protocol::Time;
+use crate::servers::{CLIENT, hold_syncs};
 use crate::stage::Stage;
 use crate::ways::Language;
 
@@ -88,10 +89,11 @@ async fn fail_servers(stage: &Stage, mut rng: Rng) -> Verdict {
         } else {
             ("leader", 0)
         };
-        let server = (stage.servers.whole().await? + offset) % stage.servers.count();
+        let leader = stage.servers.leader_once_whole(CLIENT).await?;
+        let server = (leader + offset) % stage.servers.engine.servers();
         let from = stage.now();
         fail_server(stage, fault, server, length_ms).await?;
-        stage.servers.whole().await?;
+        stage.servers.leader_once_whole(CLIENT).await?;
         record_effects(stage, from, fault);
         note(
             stage,
@@ -103,27 +105,27 @@ async fn fail_servers(stage: &Stage, mut rng: Rng) -> Verdict {
 
 async fn fail_server(stage: &Stage, fault: ServerFault, server: usize, length_ms: u64) -> Verdict {
     let servers = &stage.servers;
-    let all = 0..servers.count();
+    let all = 0..servers.engine.servers();
     let victims: Vec<_> = all
         .filter(|it| *it == server || fault == ServerFault::AllDown)
         .collect();
     for &victim in &victims {
         match fault {
-            ServerFault::Kill | ServerFault::AllDown => _ = servers.process(victim).kill(),
-            ServerFault::Hang => servers.process(victim).stop(),
-            ServerFault::HandOver => servers.process(victim).terminate(),
+            ServerFault::Kill | ServerFault::AllDown => servers.testbed().kill(victim),
+            ServerFault::Hang => servers.testbed().process(victim).stop(),
+            ServerFault::HandOver => servers.testbed().process(victim).terminate(),
         }
     }
     pause(length_ms).await;
     for victim in victims {
         if fault == ServerFault::Hang {
-            servers.process(victim).wake();
+            servers.testbed().process(victim).wake();
         } else {
             until("a server's exit", async || {
-                Ok(servers.process(victim).status().is_some())
+                Ok(!servers.testbed().is_running(victim))
             })
             .await?;
-            servers.restart(victim)?;
+            servers.testbed().respawn(victim);
         }
     }
     Ok(())
@@ -151,9 +153,9 @@ async fn slow_syncs(stage: &Stage, mut rng: Rng) -> Verdict {
     pause(rng.u64(..ONSET_MS)).await;
     let from = stage.now();
     for _ in 0..rng.u32(2..7) {
-        stage.servers.hold_syncs(true)?;
+        hold_syncs(&stage.servers, true)?;
         pause(2_000).await;
-        stage.servers.hold_syncs(false)?;
+        hold_syncs(&stage.servers, false)?;
         // A blocked sync polls the fault file every 10 ms, so this pause lets the sync finish.
         pause(30).await;
     }

@@ -8,11 +8,10 @@ use std::path::Path;
 
 use lockservice::testkit::Process;
 use lockservice::transport::Addr;
-use lockservice_test_support::deployment::Ports;
+use lockservice_test_support::deployment::{Deployment, Ports};
 use lockservice_test_support::wait::{Verdict, ensure, until};
 use tokio::net::TcpStream;
 
-use crate::servers::Servers;
 use crate::settings::on_path;
 
 pub(crate) struct Nginx {
@@ -21,7 +20,7 @@ pub(crate) struct Nginx {
 }
 
 impl Nginx {
-    pub(crate) async fn start(servers: &Servers, dir: &Path) -> Verdict<Self> {
+    pub(crate) async fn start(servers: &Deployment, dir: &Path) -> Verdict<Self> {
         let program = on_path("nginx").ok_or("put nginx on the PATH, or set STRESS_NGINX=false")?;
         let ports = Ports::reserve(1)?;
         fs::write(
@@ -44,7 +43,7 @@ impl Nginx {
     }
 }
 
-fn configuration(program: &Path, servers: &Servers, ports: &Ports) -> String {
+fn configuration(program: &Path, servers: &Deployment, ports: &Ports) -> String {
     let mut lines = Vec::new();
     // Debian ships the stream module in a separate package, so nginx has to load it.
     let module = program.with_file_name("../lib/nginx/modules/ngx_stream_module.so");

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use lockservice_test_support::launch::programs;
 use lockservice_test_support::wait::Verdict;
 
 use crate::ways::Language;
@@ -37,7 +38,7 @@ pub(crate) struct Settings {
 
 impl Settings {
     pub(crate) fn from_env() -> Verdict<Self> {
-        let built = Path::new(env!("CARGO_BIN_EXE_lockd")).with_file_name("");
+        let built = programs();
         let venv = built.with_file_name("python/venv/bin/python");
         let path = |name, default| root().join(variable(name).map_or(default, PathBuf::from));
         let flag = |name| parsed(name, "true or false", |it| it.parse().ok());

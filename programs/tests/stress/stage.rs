@@ -9,14 +9,14 @@ use futures::future::try_join_all;
 use lockservice::Clerk;
 use lockservice::testkit::Proxy;
 use lockservice::transport::Addr;
-use lockservice_test_support::deployment::Engine;
+use lockservice_test_support::deployment::{Deployment, Engine};
 use lockservice_test_support::wait::Verdict;
 
 use crate::clients::{self, Driver, Recorder};
 use crate::history::{Client, Disturbance, Effect, History, Span};
 use crate::nginx::Nginx;
 use crate::protocol::{RUNNING, Time};
-use crate::servers::Servers;
+use crate::servers::{self, CLIENT};
 use crate::settings::Settings;
 use crate::ways::Language;
 
@@ -31,7 +31,7 @@ pub(crate) struct Stage {
     pub(crate) clerk: Clerk,
     _proxies: Vec<Proxy>,
     pub(crate) nginx: Option<Nginx>,
-    pub(crate) servers: Servers,
+    pub(crate) servers: Deployment,
     pub(crate) recorder: Rc<Recorder>,
     /// The faults so far, for the reader of a failure.
     pub(crate) journal: RefCell<Vec<String>>,
@@ -52,8 +52,7 @@ impl Stage {
         }
         let old = settings.old_servers(seed);
         let programs = old.as_ref().unwrap_or(&settings.programs);
-        let servers = Servers::start(engine, settings.has_tls(seed), programs, dir).await?;
-        servers.whole().await?;
+        let servers = servers::start(engine, settings.has_tls(seed), programs, dir).await?;
         let (proxies, addresses) = proxies_for(&servers.ports.rpc).await?;
         let history = History {
             is_pair: engine == Engine::Pair,
@@ -63,7 +62,7 @@ impl Stage {
             drivers: Vec::new(),
             quiet: Vec::new(),
             ending: Vec::new(),
-            clerk: servers.clerk(&addresses)?,
+            clerk: servers.client(CLIENT, &addresses)?.connect_lazily()?,
             _proxies: proxies,
             nginx: None,
             servers,
@@ -122,7 +121,10 @@ impl Stage {
             language,
         };
         let mut command = clients::command(client, settings, &self.dir)?;
-        command.envs(self.servers.variables(&addresses, !is_proxied));
+        command.envs(
+            self.servers
+                .variables(CLIENT, &addresses, &addresses, !is_proxied),
+        );
         Driver::start(client, command, proxies, Rc::clone(&self.recorder))
     }
 

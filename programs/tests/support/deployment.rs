@@ -1,21 +1,24 @@
-//! Servers with both protocols on loopback, for the contract's table and the stress test: their
-//! addresses, their options, and the variables of their clients.
+//! A [`Testbed`] with both protocols on loopback, for the contract's table and the stress test.
 
+use std::cell::{RefCell, RefMut};
 use std::fmt::{self, Display, Formatter};
 use std::io;
-use std::path::Path;
+use std::path::PathBuf;
 
+use clap::ValueEnum;
+use lockservice::ClerkBuilder;
 use lockservice::clerk::{RoleName, is_whole};
 use lockservice::testkit::Reserved;
 use lockservice::transport::Addr;
-use lockservice::{Clerk, ClerkBuilder};
 
+use crate::launch::Launch;
+use crate::testbed::Testbed;
 use crate::wait::{Verdict, until};
 
 /// Environment variables.
 pub type Variables = Vec<(&'static str, String)>;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Engine {
     Pair,
     Cluster,
@@ -27,40 +30,12 @@ impl Engine {
     pub const fn servers(self) -> usize {
         [2, 3][self as usize]
     }
-
-    /// The arguments of a `lockd` that gives a peer up after so many seconds of `silence`.
-    pub fn arguments(self, ports: &Ports, dir: &Path, server: usize, silence: u32) -> Vec<String> {
-        let role = match self {
-            Self::Pair => format!("{} --peer-timeout={silence}", ["primary", "backup"][server]),
-            Self::Cluster => format!(
-                "member --bootstrap --listen={} --election-timeout={silence}",
-                ports.rpc[server]
-            ),
-        };
-        let mut words: Vec<_> = role.split(' ').map(Into::into).collect();
-        if self == Self::Cluster {
-            words.push(format!("--data-dir={}/data{server}", dir.display()));
-        }
-        words.push(format!("--servers={}", list("", &ports.rpc)));
-        words.push(format!("--http={}", ports.http[server]));
-        words
-    }
 }
 
 impl Display for Engine {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.write_str(["pair", "cluster"][*self as usize])
     }
-}
-
-/// The options of a server for the files that `lockc cert init tls` has made in `dir`.
-pub fn tls_options(dir: &Path) -> [String; 3] {
-    let dir = dir.display();
-    [
-        format!("--tls-cert={dir}/tls/127.0.0.1.pem"),
-        format!("--tls-key={dir}/tls/127.0.0.1-key.pem"),
-        format!("--tls-ca={dir}/tls/ca.pem"),
-    ]
 }
 
 /// The addresses of both protocols.
@@ -84,56 +59,112 @@ impl Ports {
     }
 }
 
-/// How a client reaches the servers.
-pub struct Access<'a> {
-    pub rpc: &'a [Addr],
-    pub http: &'a [Addr],
-    pub discovers: bool,
-    /// With TLS, the servers' directory, and the path of the certificate in it, without `.pem`.
-    pub certificate: Option<(&'a Path, &'a str)>,
+/// A pair or a cluster that concurrent tasks share.
+pub struct Deployment {
+    pub engine: Engine,
+    pub has_tls: bool,
+    pub dir: PathBuf,
+    testbed: RefCell<Testbed>,
+    pub ports: Ports,
 }
 
-impl Access<'_> {
-    pub fn variables(&self) -> Variables {
-        let scheme = self.certificate.map_or("http://", |_| "https://");
+impl Deployment {
+    /// Gives the testbed its addresses, and certificates if it needs them. No server runs yet.
+    pub async fn new(mut testbed: Testbed, engine: Engine, has_tls: bool) -> Verdict<Self> {
+        let ports = Ports::reserve(engine.servers())?;
+        testbed.addresses = ports.rpc.iter().map(Addr::to_string).collect();
+        if has_tls {
+            testbed.init_tls().await?;
+        }
+        Ok(Self {
+            engine,
+            has_tls,
+            dir: testbed.path().to_owned(),
+            testbed: RefCell::new(testbed),
+            ports,
+        })
+    }
+
+    /// Starts servers that give a peer up after so many seconds of `silence`.
+    pub fn start(&self, silence: u32, adjust: impl Fn(Launch) -> Launch) {
+        let timeout = match self.engine {
+            Engine::Pair => format!("--peer-timeout={silence}"),
+            Engine::Cluster => format!("--election-timeout={silence}"),
+        };
+        let mut testbed = self.testbed();
+        for (server, http) in self.ports.http.iter().enumerate() {
+            let mut lockd = testbed
+                .bootstrapping(server)
+                .log_to(testbed.log_file(server));
+            if self.has_tls {
+                lockd = lockd.args(testbed.tls_options("127.0.0.1"));
+            }
+            testbed.spawn(
+                server,
+                adjust(lockd.args([&timeout, &format!("--http={http}")])),
+            );
+        }
+    }
+
+    /// The caller must drop the result before it awaits anything.
+    pub fn testbed(&self) -> RefMut<'_, Testbed> {
+        self.testbed.borrow_mut()
+    }
+
+    /// Returns the variables of a client that is given these addresses. With TLS, `certificate` is
+    /// the path of its certificate in the directory, without `.pem`.
+    pub fn variables(
+        &self,
+        certificate: &str,
+        rpc: &[Addr],
+        http: &[Addr],
+        discovers: bool,
+    ) -> Variables {
+        let scheme = if self.has_tls { "https://" } else { "http://" };
         let mut variables = vec![
-            ("LOCK_SERVERS", list("", self.rpc)),
-            ("LOCK_URLS", list(scheme, self.http)),
-            ("LOCK_NO_DISCOVERY", (!self.discovers).to_string()),
+            ("LOCK_SERVERS", list("", rpc)),
+            ("LOCK_URLS", list(scheme, http)),
+            ("LOCK_NO_DISCOVERY", (!discovers).to_string()),
             ("no_proxy", "*".to_owned()),
         ];
-        if let Some((dir, name)) = self.certificate {
-            let dir = dir.display();
+        if self.has_tls {
+            let dir = self.dir.display();
             variables.extend([
                 ("LOCK_TLS_CA", format!("{dir}/tls/ca.pem")),
-                ("LOCK_TLS_CERT", format!("{dir}/{name}.pem")),
-                ("LOCK_TLS_KEY", format!("{dir}/{name}-key.pem")),
+                ("LOCK_TLS_CERT", format!("{dir}/{certificate}.pem")),
+                ("LOCK_TLS_KEY", format!("{dir}/{certificate}-key.pem")),
             ]);
         }
         variables
     }
-}
 
-/// The builder that a process with these variables would get.
-pub fn builder_from(variables: &Variables) -> Verdict<ClerkBuilder> {
-    let look_up = |name| variables.iter().find(|it| it.0 == name);
-    let builder = ClerkBuilder::from_variables(|name| Some(look_up(name)?.1.clone().into()))?;
-    Ok(builder)
-}
+    /// Returns the builder of a client that asks only at these addresses.
+    pub fn client(&self, certificate: &str, rpc: &[Addr]) -> Verdict<ClerkBuilder> {
+        let variables = self.variables(certificate, rpc, &[], false);
+        let look_up = |name| variables.iter().find(|it| it.0 == name);
+        let builder = ClerkBuilder::from_variables(|name| Some(look_up(name)?.1.clone().into()))?;
+        Ok(builder)
+    }
 
-/// Waits until any server of `clerk` can be lost, and returns the one that leads.
-pub async fn leader_once_whole(clerk: &Clerk) -> Verdict<usize> {
-    let mut leader = None;
-    until("whole servers", async || {
-        let reports = clerk.status().await;
-        let mut roles = reports
-            .iter()
-            .map(|it| it.status.as_ref().map(|it| it.role));
-        leader = roles.position(|it| matches!(it, Ok(RoleName::Primary | RoleName::Leader)));
-        Ok(is_whole(&reports))
-    })
-    .await?;
-    Ok(leader.ok_or("the servers are whole, but none leads")?)
+    /// Waits until any server can be lost, and returns the one that leads.
+    pub async fn leader_once_whole(&self, certificate: &str) -> Verdict<usize> {
+        let clerk = self
+            .client(certificate, &self.ports.rpc)?
+            .connect_lazily()?;
+        let mut leader = None;
+        let whole = until("whole servers", async || {
+            let reports = clerk.status().await;
+            let mut roles = reports
+                .iter()
+                .map(|it| it.status.as_ref().map(|it| it.role));
+            leader = roles.position(|it| matches!(it, Ok(RoleName::Primary | RoleName::Leader)));
+            Ok(is_whole(&reports))
+        });
+        whole
+            .await
+            .map_err(|error| format!("{error:?}:\n{}", self.testbed().log(0)))?;
+        Ok(leader.ok_or("the servers are whole, but none leads")?)
+    }
 }
 
 fn list(prefix: &str, addresses: &[Addr]) -> String {

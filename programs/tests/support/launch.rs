@@ -3,15 +3,19 @@
 use std::env;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use lockservice::testkit::{Process, wait_until};
 use tempfile::NamedTempFile;
 
+use crate::wait::{Verdict, ensure};
+
 /// Far longer than any step takes, even on a busy machine.
 pub const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A command line, and the surroundings of its process. The environment starts out empty.
+#[derive(Clone)]
 #[must_use = "nothing runs until it is spawned"]
 pub struct Launch {
     wrapper: Vec<String>,
@@ -23,19 +27,19 @@ pub struct Launch {
 
 impl Launch {
     pub fn lockd(args: impl IntoIterator<Item: Display>) -> Self {
-        Self::new(program("lockd")).args(args)
+        Self::new(&programs().join("lockd")).args(args)
     }
 
     pub fn lockc(args: impl IntoIterator<Item: Display>) -> Self {
-        Self::new(program("lockc")).args(args)
+        Self::new(&programs().join("lockc")).args(args)
     }
 
-    fn new(program: String) -> Self {
+    pub(crate) fn new(program: &Path) -> Self {
         Self {
             wrapper: Vec::new(),
             setup: Vec::new(),
             variables: Vec::new(),
-            command: vec![program],
+            command: vec![program.display().to_string()],
             log: None,
         }
     }
@@ -88,18 +92,27 @@ impl Launch {
     }
 }
 
-/// Returns the path of `lockd` or `lockc`. Cargo tells it to the tests that it runs. For a test
-/// that is started in another way, the programs are one directory above it.
+/// Returns the directory of this build's `lockd` and `lockc`. Cargo tells it to the tests that it
+/// runs. For a test that is started in another way, the programs are one directory above it.
 #[expect(
     clippy::disallowed_methods,
     reason = "only the tests' own package has it at compile time"
 )]
-pub(crate) fn program(name: &str) -> String {
-    env::var(format!("CARGO_BIN_EXE_{name}")).unwrap_or_else(|_| {
-        let test = env::current_exe().expect("it runs");
-        let programs = test.ancestors().nth(2).expect("it is in `deps`");
-        programs.join(name).display().to_string()
-    })
+pub fn programs() -> PathBuf {
+    if let Some(lockd) = env::var_os("CARGO_BIN_EXE_lockd") {
+        return Path::new(&lockd).with_file_name("");
+    }
+    let test = env::current_exe().expect("it runs");
+    test.ancestors().nth(2).expect("it is in `deps`").to_owned()
+}
+
+/// Runs a command without blocking the runtime, and fails with its output unless it succeeds.
+pub async fn succeed(command: Command) -> Verdict {
+    let mut command = tokio::process::Command::from(command);
+    let output = command.output().await;
+    let has_succeeded = output.as_ref().is_ok_and(|it| it.status.success());
+    ensure!(has_succeeded, "{:?} failed: {output:?}", command.as_std());
+    Ok(())
 }
 
 /// Waits until a process has logged `text`.

@@ -3,7 +3,7 @@
 //! A suite adds what is special to it, such as certificates or proxies, in a [`layer`].
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::{self, Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,9 +13,9 @@ use lockservice::testkit::{Process, Reserved};
 use lockservice::{Clerk, Network, Servers, SystemNetwork};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use tempfile::TempDir;
 
-use super::launch::{Launch, TIMEOUT, program, wait_for_log};
+use super::launch::{Launch, TIMEOUT, programs, succeed, wait_for_log};
+use super::wait::Verdict;
 
 /// The servers of a pair or a cluster, by their index, and a working directory for all programs.
 pub struct Testbed {
@@ -23,7 +23,11 @@ pub struct Testbed {
     pub addresses: Vec<String>,
     /// The latest process of each server, which may have exited. Dropped before the directory.
     processes: BTreeMap<usize, Process>,
-    dir: TempDir,
+    /// How each of these was started.
+    launches: BTreeMap<usize, Launch>,
+    /// The directory of `lockd` and `lockc`.
+    programs: PathBuf,
+    dir: Box<dyn AsRef<Path> + Send + Sync>,
     port: Option<Reserved>,
 }
 
@@ -51,10 +55,21 @@ pub use layer;
 impl Testbed {
     /// Prepares servers at these addresses. None runs yet.
     pub fn at(addresses: &[&str]) -> Self {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut testbed = Self::new(&programs(), dir);
+        testbed.addresses = addresses.iter().map(|&it| it.to_owned()).collect();
+        testbed
+    }
+
+    /// Prepares to run the programs of any build in `dir`, which may be temporary or outlive the
+    /// testbed. It has no addresses yet.
+    pub fn new(programs: &Path, dir: impl AsRef<Path> + Send + Sync + 'static) -> Self {
         Self {
-            addresses: addresses.iter().map(|&it| it.to_owned()).collect(),
+            addresses: Vec::new(),
             processes: BTreeMap::new(),
-            dir: tempfile::tempdir().expect("a directory"),
+            launches: BTreeMap::new(),
+            programs: path::absolute(programs).expect("a path"),
+            dir: Box::new(dir),
             port: None,
         }
     }
@@ -77,7 +92,7 @@ impl Testbed {
     }
 
     pub fn path(&self) -> &Path {
-        self.dir.path()
+        (*self.dir).as_ref()
     }
 
     /// The address of a Unix socket in the directory.
@@ -106,7 +121,8 @@ impl Testbed {
     /// The usual command line of a server.
     pub fn lockd(&self, server: usize) -> Launch {
         if self.size() == 2 {
-            Launch::lockd([["primary", "backup"][server], "--servers", &self.list()])
+            let role = ["primary", "backup"][server];
+            Launch::new(&self.programs.join("lockd")).args([role, "--servers", &self.list()])
         } else {
             self.member(server, &self.addresses[server])
         }
@@ -115,13 +131,50 @@ impl Testbed {
     /// The command line of a member with the data of `server`, at any address.
     pub fn member(&self, server: usize, address: &str) -> Launch {
         let data_dir = self.data_dir(server).display().to_string();
-        Launch::lockd(["member", "--data-dir", &data_dir, "--listen", address])
+        let lockd = Launch::new(&self.programs.join("lockd"));
+        lockd.args(["member", "--data-dir", &data_dir, "--listen", address])
+    }
+
+    /// The command line of a server that needs no `lockc members init`.
+    pub fn bootstrapping(&self, server: usize) -> Launch {
+        match self.size() {
+            2 => self.lockd(server),
+            _ => self
+                .lockd(server)
+                .args(["--bootstrap", "--servers", &self.list()]),
+        }
+    }
+
+    /// A log that all processes of a server can share, for [`Launch::log_to`].
+    pub fn log_file(&self, server: usize) -> PathBuf {
+        self.path().join(format!("lockd-{server}.log"))
+    }
+
+    /// Creates a CA in `tls/`, and certificates for each server's host and for `client`.
+    pub async fn init_tls(&self) -> Verdict {
+        succeed(self.lockc_command(&["cert", "init", "tls"])).await
+    }
+
+    /// The options of `lockd` or `lockc` for a certificate of [`Self::init_tls`].
+    pub fn tls_options(&self, name: &str) -> [String; 3] {
+        let dir = self.path().display();
+        [
+            format!("--tls-cert={dir}/tls/{name}.pem"),
+            format!("--tls-key={dir}/tls/{name}-key.pem"),
+            format!("--tls-ca={dir}/tls/ca.pem"),
+        ]
     }
 
     /// Kills the previous process of a server, if any, and starts a new one.
     pub fn spawn(&mut self, server: usize, launch: Launch) {
         self.processes.remove(&server);
-        self.processes.insert(server, launch.spawn(self.dir.path()));
+        self.launches.insert(server, launch.clone());
+        self.processes.insert(server, launch.spawn(self.path()));
+    }
+
+    /// Spawns a server again, with its latest command line.
+    pub fn respawn(&mut self, server: usize) {
+        self.spawn(server, self.launches[&server].clone());
     }
 
     /// Spawns a server, and waits until it listens.
@@ -190,7 +243,7 @@ impl Testbed {
 
     /// `lockc` for these servers, for a test that runs it in the background.
     pub fn lockc_command(&self, args: &[&str]) -> Command {
-        let mut lockc = Command::new(program("lockc"));
+        let mut lockc = Command::new(self.programs.join("lockc"));
         lockc.env_clear().env("LOCK_SERVERS", self.list());
         lockc.current_dir(self.path()).args(args);
         lockc
