@@ -150,8 +150,8 @@ pub(crate) async fn measure(common: &Common, options: &Options) {
     for &engine in &common.engine {
         let mut plan = Plan::new(engine);
         if engine == Engine::Pair {
-            let address = network::ISOLATION_ADDRESS;
-            plan.options.push(format!("--isolation-address={address}"));
+            // No host loses its network here: that of a crashed or hung server still answers.
+            plan.options.push("--isolation-address=off".to_owned());
         }
         if let Some(limit) = &options.drain_timeout {
             plan.options.push(format!("--drain-timeout={limit}"));

@@ -12,10 +12,6 @@ use crate::process::{self, command, this_program};
 /// The address of all servers.
 pub(super) const SERVERS: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 1);
 
-/// The isolation address of a pair, since older releases reject `off`. No route leads there, and
-/// none is needed: the host of a server that crashes or hangs still answers.
-pub(super) const ISOLATION_ADDRESS: &str = "192.0.2.1:9";
-
 /// Runs this program again in a new network namespace, with `--isolated`.
 pub(super) fn run_isolated() {
     let unshare = || {
