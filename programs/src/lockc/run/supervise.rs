@@ -45,10 +45,6 @@ const STOPPING: [Signal; 2] = [Signal::TERM, Signal::INT];
 /// is not renewed, so none of its processes may work on.
 const JOB_CONTROL: [Signal; 2] = [Signal::TSTP, Signal::CONT];
 
-/// How long a forwarded SIGTSTP may still be pending at a command that stops for the terminal. A
-/// command that reads later has ignored or handled the signal.
-const STOP_PENDING_FOR: Duration = Duration::from_secs(1);
-
 /// How often to check whether the last process of a command has ended.
 const CHECK_EVERY: Duration = Duration::from_millis(5);
 
@@ -124,7 +120,7 @@ pub(super) async fn supervise(
         has_forwarded_term: false,
         forwarded_ambiguous: None,
         stopped_by: None,
-        forwarded_stop: None,
+        has_forwarded_stop: false,
         cut_short: None,
         kill_at: None,
         has_killed: false,
@@ -183,8 +179,8 @@ struct Supervisor<'a> {
     forwarded_ambiguous: Option<(Signal, Instant)>,
     /// The forwarded signal that has asked the command to end. It is final at the command's exit.
     stopped_by: Option<Signal>,
-    /// When SIGTSTP, which a terminal sends at Ctrl-Z, was forwarded to the command.
-    forwarded_stop: Option<Instant>,
+    /// Whether SIGTSTP, which a terminal sends at Ctrl-Z, was forwarded to the command.
+    has_forwarded_stop: bool,
     cut_short: Option<Cut>,
     /// When the rest of the group is killed, if it must end.
     kill_at: Option<Instant>,
@@ -438,7 +434,7 @@ impl Supervisor<'_> {
 
     /// Handles that the command was stopped: lends it the terminal, or stops the job.
     fn stopped(&mut self, by: i32) {
-        let forwarded = self.forwarded_stop.take();
+        let for_job = mem::take(&mut self.has_forwarded_stop);
         let Some(terminal) = &mut self.terminal else {
             return;
         };
@@ -448,11 +444,7 @@ impl Supervisor<'_> {
         let was_lent = terminal.is_lent();
         if wants_terminal && terminal.lend(self.group) {
             self.group.send(Signal::CONT);
-            // SIGCONT discards a SIGTSTP that has reached the command while it was stopped.
-            if forwarded.is_some_and(|at| at.elapsed() < STOP_PENDING_FOR) {
-                self.group.send(Signal::TSTP);
-            }
-        } else if by != Signal::STOP.as_raw() || was_lent || forwarded.is_some() {
+        } else if by != Signal::STOP.as_raw() || was_lent || for_job {
             terminal.take_back();
             // Stopping by SIGTTIN tells the process that controls the terminal, such as the shell,
             // that this job wants the terminal.
@@ -476,9 +468,7 @@ impl Supervisor<'_> {
         if signal == Signal::TERM && !mem::replace(&mut self.has_forwarded_term, true) {
             return self.forward_first_term();
         }
-        if signal == Signal::TSTP {
-            self.forwarded_stop = Some(Instant::now());
-        }
+        self.has_forwarded_stop |= signal == Signal::TSTP;
         if AMBIGUOUS.contains(&signal) {
             self.forwarded_ambiguous = Some((signal, Instant::now()));
         }

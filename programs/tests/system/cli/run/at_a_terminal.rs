@@ -86,8 +86,8 @@ impl Shell {
 
     /// Suspends a script that runs `first`, one of [`FIRST`], and lets it read in the foreground.
     ///
-    /// The script does not read at the moment of Ctrl-Z. As with a shell's `fg`, a key press
-    /// between the loan of the terminal and the SIGCONT after it would be lost.
+    /// The script does not begin to read at the moment of Ctrl-Z, because the SIGCONT that follows
+    /// the loan of the terminal discards a pending SIGTSTP.
     async fn suspends_and_resumes(&mut self, fixture: &Fixture, first: &str) {
         let gate = fixture.path("gate");
         let waits = format!("until [ -e {} ]; do :; done", gate.display());
@@ -167,23 +167,6 @@ async fn ctrl_z_suspends_a_command_and_it_goes_on_in_the_foreground() {
     }
 }
 
-/// The trap holds the stop back until the command reads, which otherwise takes a coincidence.
-#[tokio::test]
-async fn ctrl_z_suspends_a_command_that_asks_for_the_terminal_at_that_moment() {
-    let fixture = Fixture::new().await;
-    let mut shell = Shell::start(&fixture).await;
-    shell
-        .runs(
-            "trap late=1 TSTP; echo re\"\"ady; until [ $late ]; do :; done; trap - TSTP; \
-             read a; echo and $a $a",
-        )
-        .await;
-    shell.shows("ready").await;
-    shell.suspends().await;
-    shell.types("fg\non\n").await;
-    shell.shows("and on on").await;
-}
-
 #[tokio::test]
 async fn a_ctrl_z_that_a_command_has_handled_does_not_suspend_it_at_a_later_read() {
     let fixture = Fixture::new().await;
@@ -191,7 +174,7 @@ async fn a_ctrl_z_that_a_command_has_handled_does_not_suspend_it_at_a_later_read
     shell
         .runs(
             "trap seen=1 TSTP; echo re\"\"ady; until [ $seen ]; do :; done; trap - TSTP; \
-             sleep 1.2; echo as\"\"ks; read a; read b; echo and $a $b",
+             echo as\"\"ks; read a; read b; echo and $a $b",
         )
         .await;
     shell.shows("ready").await;
