@@ -67,17 +67,18 @@ class Source {
     try {
       // A request that is known to fail would only delay the next one.
       if (!ofLocks.includes(this) || !obstacle()) last = await ask(path, this.timeout);
+      if (last && path === this.path()) {
+        views.setServerTime(last.at);
+        this.show(last.answer);
+        this.last = { ...last, path };
+        this.problem = null;
+      }
     } catch (failure) {
       error = failure;
     }
     if (path !== this.path()) return;
     this.error = error;
-    if (last) {
-      this.last = { ...last, path };
-      this.problem = null;
-      views.setServerTime(last.at);
-      this.show(last.answer);
-    } else {
+    if (error || !last) {
       this.problem = error?.message ?? obstacle();
       if (this.last?.path !== path) this.clear();
     }
