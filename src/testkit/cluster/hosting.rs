@@ -8,8 +8,9 @@ use std::sync::Arc;
 use tempfile::TempDir;
 
 use super::{Cluster, ClusterOptions};
-use crate::engine::simulated::{Names, SimulatedDisk};
-use crate::server::{BindError, Server, member::MemberOptions};
+use crate::server::member::MemberOptions;
+use crate::server::simulated::{Names, SimulatedDisk};
+use crate::server::{BindError, Server};
 use crate::testkit::Reserved;
 use crate::testkit::host::Host;
 use crate::testkit::in_memory::InMemory;
