@@ -159,7 +159,10 @@ impl Connection {
         let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
             if self.0.read_line(&mut head).await? == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
+                if head.is_empty() {
+                    return Err(io::ErrorKind::UnexpectedEof.into());
+                }
+                return Err(io::Error::other(format!("the head is cut off: {head:?}")));
             }
         }
         let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];

@@ -118,6 +118,13 @@ async fn a_web_page_cannot_lock() {
 }
 
 #[tokio::test]
+async fn a_request_at_a_unix_socket_needs_no_host() {
+    let api = Api::start_on_sockets(Group::pair()).await;
+    let mut connection = api.begin(0, "GET /v1/lock?name=a HTTP/1.1\r\n\r\n").await;
+    assert_eq!(connection.receive().await.expect("it answers").status, 200);
+}
+
+#[tokio::test]
 async fn names_may_have_any_characters_and_mistakes_are_told() {
     let api = Api::start(Group::pair()).await;
     let session = api.open(0, "name=%00%F0%9F%94%92").await;

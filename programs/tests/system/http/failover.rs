@@ -117,5 +117,6 @@ async fn a_member_without_a_leader_responds_to_every_pipelined_request() {
     for _ in 0..4 {
         assert_eq!(connection.receive().await.expect("it responds").status, 503);
     }
-    connection.receive().await.expect_err("it is closed");
+    let end = connection.receive().await.expect_err("it is closed");
+    assert_eq!(end.kind(), std::io::ErrorKind::UnexpectedEof, "{end}");
 }

@@ -306,6 +306,37 @@ async fn a_paused_job_does_not_run_and_only_an_unowned_lock_outlasts_failed_main
 }
 
 #[tokio::test]
+async fn a_pause_with_two_names_drains_shared_runs_and_refuses_new_ones() {
+    on_both_engines(async |group| {
+        let import = "echo importing; read verdict && touch imported";
+        group.install("import", import).await;
+        let maintain = "ls imported; read verdict";
+        group.install("maintenance", maintain).await;
+        let [run, pause] = [2, 3].map(|index| block("Pause a job", index));
+
+        let mut running = group.start_script(run);
+        assert_eq!(running.line().await, "importing");
+        let mut maintenance = group.start_script(pause);
+        assert_eq!(maintenance.line().await, "true");
+        let is_queued = async || {
+            let shown = group.script("lockc show --json imports/work").await.out;
+            let lock: serde_json::Value = serde_json::from_str(&shown).expect("JSON");
+            lock["waiters"].as_array().is_some_and(|it| it.len() == 1)
+        };
+        wait_until("the maintenance waits", TIMEOUT, is_queued).await;
+        running.tell("succeed").await;
+        assert_eq!(maintenance.line().await, "imported");
+        assert_eq!(Ended::of(maintenance).await.code, Some(1));
+
+        assert_eq!(group.script(run).await.expect(1, ""), "");
+        let resumed = group.script("lockc unlock imports/pause").await;
+        resumed.expect(0, "");
+        assert_eq!(group.script(run).await.out, "importing\n");
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn the_candidate_of_the_manual_campaigns_again_after_a_loss() {
     let mut page = include_str!("../../../../../docs/cli.md").lines();
     let candidate = page.find(|line| line.starts_with("until lockc run"));

@@ -327,7 +327,9 @@ async fn with_too_many_idle_http_connections() {
     };
     row(&[CONNECTIONS], "", exhaust, async |_, _, streams| {
         let unfinished = first_response(&mut streams[CROWD..2 * CROWD]).await;
-        unfinished.expect_err("it is closed, and has not timed out");
+        let end = unfinished.expect_err("it is closed, and has not timed out");
+        let silent_ends = [io::ErrorKind::UnexpectedEof, io::ErrorKind::ConnectionReset];
+        assert!(silent_ends.contains(&end.kind()), "{end}");
     })
     .await;
 }
