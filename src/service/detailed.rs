@@ -24,6 +24,7 @@ pub struct Detailed<T>(pub T);
 type Trailer = Vec<(u64, AcquireAttributes)>;
 
 /// A message with queue entries. Both methods visit them in the same order.
+#[doc(hidden)]
 pub trait HasAttributes {
     /// Passes the attributes of each entry to `visit`.
     fn visit_attributes(&self, visit: &mut dyn FnMut(AcquireAttributes));

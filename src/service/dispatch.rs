@@ -42,6 +42,7 @@ pub trait RequestHandler: Clone + Send + Sync {
 
 /// Implements [`LockService`] with a [`RequestHandler`].
 #[derive(Debug, Clone)]
+#[doc(hidden)]
 pub struct Dispatch<H>(pub H);
 
 impl<H: RequestHandler> Dispatch<H> {
