@@ -321,7 +321,7 @@ async fn a_pause_with_two_names_drains_shared_runs_and_refuses_new_ones() {
         let is_queued = async || {
             let shown = group.script("lockc show --json imports/work").await.out;
             let lock: serde_json::Value = serde_json::from_str(&shown).expect("JSON");
-            lock["waiters"].as_array().is_some_and(|it| it.len() == 1)
+            lock["waiters"] == 1
         };
         wait_until("the maintenance waits", TIMEOUT, is_queued).await;
         running.tell("succeed").await;
