@@ -92,6 +92,11 @@ impl Attempt {
     pub(crate) fn is_command(&self) -> bool {
         self.client.language == Language::Lockc
     }
+
+    /// Whether the work is a command whose `lockc` gets SIGTERM, unless it has ended by then.
+    pub(crate) fn is_cancelled_command(&self) -> bool {
+        self.is_command() && self.request.cancel_ms.is_some()
+    }
 }
 
 #[derive(Debug, Clone)]

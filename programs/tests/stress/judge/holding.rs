@@ -21,7 +21,7 @@ pub(super) fn kept(history: &History, it: &Attempt) -> Option<Finding> {
     if !has_lost || history.first_break(it).is_some() {
         return None;
     }
-    let was_told_of_loss = it.was_told && !is_cancelled_command(it);
+    let was_told_of_loss = it.was_told && !it.is_cancelled_command();
     let noticed = if was_told_of_loss {
         it.ended
     } else {
@@ -38,7 +38,7 @@ pub(super) fn kept(history: &History, it: &Attempt) -> Option<Finding> {
 /// A loss reaches the work, and is never reported as a success.
 pub(super) fn told(history: &History, it: &Attempt) -> Option<Finding> {
     let finding = |what| Finding::new("told", what, &[it]);
-    if it.was_told && it.is_done() && !is_cancelled_command(it) {
+    if it.was_told && it.is_done() && !it.is_cancelled_command() {
         return Some(finding("a loss was reported as a success"));
     }
     let held = it.held?;
@@ -97,10 +97,6 @@ pub(super) fn nothing_left(history: &History) -> Vec<Finding> {
     findings
         .map(|it| it.inconclusive_if(history.has_service_stalled(last)))
         .collect()
-}
-
-fn is_cancelled_command(it: &Attempt) -> bool {
-    it.is_command() && it.request.cancel_ms.is_some()
 }
 
 fn at_most(it: &Attempt) -> Option<Duration> {

@@ -91,8 +91,12 @@ pub(super) fn once(history: &History) -> Vec<Finding> {
 fn check_repetition(history: &History, first: &Attempt, second: &Attempt) -> Option<Finding> {
     let span = Span::new(first.ended?, second.began?);
     let health = history.health(first.client, span);
+    // SIGTERM may reach `lockc` between the work's last check and the command's exit. `lockc` then
+    // records nothing, and tells its caller so by dying of the signal.
+    let was_stopped = first.is_cancelled_command() && first.outcome == Some(Outcome::GaveUp);
     let had_to_record = first.has_succeeded
         && !first.was_told
+        && !was_stopped
         && !first.is_lost()
         && first.outcome != Some(Outcome::Killed)
         && !history.has(Effect::Suspended(first.client), span)

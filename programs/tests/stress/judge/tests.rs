@@ -126,6 +126,14 @@ fn a_job_runs_again_only_if_its_success_could_not_be_recorded() {
         .with(Effect::Suspended(ONE), 101, 101)
         .passes();
     twice(Outcome::Killed).passes();
+    let asked_to_end = |client, cancel_ms, outcome| {
+        let run = Attempt { client, ..first() }.asking(|it| it.cancel_ms = cancel_ms);
+        history([run.ending(outcome), second()])
+    };
+    asked_to_end(COMMAND, Some(100), Outcome::GaveUp).passes();
+    asked_to_end(COMMAND, Some(100), Outcome::Done).breaks("once");
+    asked_to_end(COMMAND, None, Outcome::GaveUp).breaks("once");
+    asked_to_end(ONE, Some(100), Outcome::GaveUp).breaks("once");
     history([first().cut_short(), second()]).passes();
     history([first(), second().asking(|it| it.key = "next".into())]).passes();
 }
