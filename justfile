@@ -80,9 +80,9 @@ hostile *FILTER:
 hosts *FILTER:
     cargo test --locked --test hosts -- {{ FILTER }}
 
-# Fuzz TARGET for SECONDS: preface, tls, policy, backup, frames, names, addresses or conversation (needs nightly and cargo-fuzz)
+# Fuzz TARGET for SECONDS: preface, tls, policy, backup, frames, names, addresses or conversation (needs cargo-fuzz)
 fuzz TARGET SECONDS="240":
-    cargo +nightly fuzz run --sanitizer none --debug-assertions {{ TARGET }} -- -max_total_time={{ SECONDS }} -max_len=1500 -timeout=20
+    cargo fuzz run --sanitizer none --debug-assertions {{ TARGET }} -- -max_total_time={{ SECONDS }} -max_len=1500 -timeout=20
 
 # Build the documentation and open it
 doc:

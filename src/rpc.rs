@@ -16,6 +16,8 @@ pub use batcher::Batcher;
 #[cfg(feature = "server")]
 pub(crate) use batcher::send_at_once;
 pub(crate) use batcher::{PendingReply, Reply};
+#[cfg(feature = "quorum")]
+pub(crate) use codec::malformed;
 pub use framing::{
     ClientTransport, ServerTransport, Transport, client_transport, server_transport,
 };

@@ -479,14 +479,14 @@ mod tests {
 
     #[test]
     fn a_name_is_checked_when_it_is_decoded() {
-        let long = postcard::to_stdvec(&"x".repeat(1025)).expect("a string encodes");
+        let long = postcard::to_vec(&"x".repeat(1025)).expect("a string encodes");
         postcard::from_bytes::<LockName>(&long).expect_err("refused");
     }
 
     #[test]
     fn a_number_that_cannot_be_incremented_is_refused_when_it_is_decoded() {
         let decode = |number: u64| {
-            let bytes = postcard::to_stdvec(&(number, ServerId::A)).expect("it encodes");
+            let bytes = postcard::to_vec(&(number, ServerId::A)).expect("it encodes");
             let view = postcard::from_bytes::<View>(&bytes);
             let op = postcard::take_from_bytes::<OpNumber>(&bytes);
             (view.is_ok(), op.is_ok())

@@ -14,7 +14,8 @@ fn the_pinned_toolchain_is_the_minimum_rust_version() {
     };
     let minimum = value(include_str!("../Cargo.toml"), "rust-version");
     let pinned = value(include_str!("../rust-toolchain.toml"), "channel");
-    assert_eq!(pinned, format!("{minimum}.0"));
+    let (release, _patch) = pinned.rsplit_once('.').expect("three numbers");
+    assert_eq!(release, minimum);
 }
 
 #[test]

@@ -177,7 +177,7 @@ jobs:
       - uses: actions/download-artifact@v8
       - uses: actions/setup-node@v7
         with:
-          node-version: 24 # its npm supports trusted publishing
+          node-version: 26
       - name: Publish the package, unless this version was published by hand or by an earlier run
         run: |
           version=${GITHUB_REF_NAME#v}

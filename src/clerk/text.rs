@@ -43,7 +43,7 @@ pub(super) fn sent_reason<'a>(
 
 #[cfg(test)]
 mod tests {
-    use postcard::experimental::serialized_size;
+    use postcard::serialized_size;
     use tarpc::ClientMessage;
 
     use super::*;

@@ -27,9 +27,7 @@ impl Budget {
             count = wanted.min(limit.saturating_sub(taken));
             (count > 0).then_some(taken + count)
         };
-        let added = self
-            .0
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+        let added = self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, add);
         added.ok().map(|_| Permit {
             budget: self.clone(),
             count,

@@ -84,7 +84,7 @@ fn a_new_gate_admits_any_token() {
 fn a_stored_fence_still_refuses_old_tokens() {
     let mut fence = Fence::new();
     fence.admit(NEW).expect("it is the first");
-    let stored = postcard::to_stdvec(&fence).expect("it encodes");
+    let stored = postcard::to_vec(&fence).expect("it encodes");
     let mut fence: Fence = postcard::from_bytes(&stored).expect("it decodes");
     assert_eq!(fence.admit(OLD), Err(STALE));
 }

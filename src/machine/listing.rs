@@ -195,7 +195,7 @@ mod tests {
             weight: 1,
             value: None,
         };
-        let bytes = postcard::to_stdvec(&entry).expect("it encodes").len();
+        let bytes = postcard::to_vec(&entry).expect("it encodes").len();
         let reckoned = entry.max_encoded_bytes();
         assert!(bytes <= reckoned, "{bytes} > {reckoned}");
         let lock = LockInfo {
@@ -204,7 +204,7 @@ mod tests {
             entries: vec![entry; MAX_ENTRIES_LISTED],
             waiters: u64::MAX,
         };
-        let bytes = postcard::to_stdvec(&lock).expect("it encodes").len();
+        let bytes = postcard::to_vec(&lock).expect("it encodes").len();
         let reckoned = max_encoded_bytes(&lock);
         assert!(bytes <= reckoned, "{bytes} > {reckoned}");
     }

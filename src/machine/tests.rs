@@ -316,7 +316,7 @@ fn the_reckoned_size_of_a_command_is_an_upper_bound() {
     caller.id.seq = Seq(u64::MAX - 1);
     let longest = "n".repeat(LockName::MAX_BYTES);
     let command = call(caller.id, Verb::Lock, &longest);
-    let bytes = postcard::to_stdvec(&command).expect("it encodes");
+    let bytes = postcard::to_vec(&command).expect("it encodes");
     assert!(bytes.len() <= command.max_encoded_bytes());
 }
 
@@ -330,6 +330,6 @@ fn a_name_counts_with_a_quarter_more_than_its_length() {
 fn the_reckoned_size_of_the_note_of_a_break_is_an_upper_bound() {
     let address = ClientAddress::new(&"x".repeat(ClientAddress::MAX_BYTES));
     let note = BreakNote::new(&"x".repeat(2_000), Some(address));
-    let bytes = postcard::to_stdvec(&note).expect("it encodes").len();
+    let bytes = postcard::to_vec(&note).expect("it encodes").len();
     assert!(bytes <= note.max_encoded_bytes(), "{bytes}");
 }

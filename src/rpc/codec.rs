@@ -10,11 +10,14 @@
 #[cfg(test)]
 mod tests;
 
+use std::convert::Infallible;
 use std::io;
 use std::marker::PhantomData;
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, BufMut, BytesMut};
+use postcard::ser_flavors::Flavor;
+use postcard::{DecodeError, DeserializerError, UnexpectedEnd};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tarpc::{ClientMessage, Response};
@@ -60,11 +63,11 @@ impl<Req: DeserializeOwned> Incoming for ClientMessage<Req> {
 /// the variant of a [`ClientMessage`] first, and then, for a request, the time until its deadline.
 fn wait_of(frame: &[u8]) -> io::Result<Duration> {
     const REQUEST: u32 = 0;
-    let (variant, rest) = postcard::take_from_bytes::<u32>(frame).map_err(invalid)?;
+    let (variant, rest) = postcard::take_from_bytes::<u32>(frame).map_err(malformed)?;
     if variant != REQUEST {
         return Ok(Duration::ZERO);
     }
-    let (wait, _) = postcard::take_from_bytes::<Duration>(rest).map_err(invalid)?;
+    let (wait, _) = postcard::take_from_bytes::<Duration>(rest).map_err(malformed)?;
     if wait > MAX_DECODED_WAIT {
         return Err(invalid("a deadline that overflows the clock"));
     }
@@ -72,9 +75,15 @@ fn wait_of(frame: &[u8]) -> io::Result<Duration> {
 }
 
 fn decode_whole<T: DeserializeOwned>(frame: &[u8]) -> io::Result<T> {
-    match postcard::take_from_bytes(frame).map_err(invalid)? {
-        (message, []) => Ok(message),
-        _ => Err(invalid("bytes after the end of the message")),
+    postcard::from_bytes_exact(frame).map_err(malformed)
+}
+
+/// Says why bytes cannot be decoded. postcard's own messages are only the names of its variants.
+pub(crate) fn malformed(error: DeserializerError<UnexpectedEnd, Infallible>) -> io::Error {
+    match error {
+        DeserializerError::Decode(DecodeError::Pop(_)) => invalid("the data ends too early"),
+        DeserializerError::TrailingBytes => invalid("bytes after the end of the message"),
+        other => invalid(format!("the data has an invalid value: {other}")),
     }
 }
 
@@ -138,9 +147,7 @@ impl<In, Out: Serialize> Encoder<Out> for Codec<In, Out> {
     fn encode(&mut self, message: Out, outgoing: &mut BytesMut) -> io::Result<()> {
         let start = outgoing.len();
         outgoing.put_bytes(0, HEAD_BYTES);
-        let encoded = postcard::to_io(&message, (&mut *outgoing).writer())
-            .map(drop)
-            .map_err(invalid);
+        let encoded = postcard::serialize_with_flavor(&message, Append(outgoing)).map_err(invalid);
         let length = outgoing.len() - start - HEAD_BYTES;
         if let Err(error) = encoded.and_then(|()| check_length(length, self.max_outgoing_bytes)) {
             outgoing.truncate(start);
@@ -148,6 +155,28 @@ impl<In, Out: Serialize> Encoder<Out> for Codec<In, Out> {
         }
         let head = u32::try_from(length).map_err(invalid)?.to_be_bytes();
         outgoing[start..start + HEAD_BYTES].copy_from_slice(&head);
+        Ok(())
+    }
+}
+
+/// Lets postcard append to a buffer. `postcard::to_extend` would copy each text byte by byte.
+struct Append<'a>(&'a mut BytesMut);
+
+impl Flavor for Append<'_> {
+    type Output = ();
+    type PushError = Infallible;
+    type FinalizeError = Infallible;
+
+    fn try_push(&mut self, byte: u8) -> Result<(), Infallible> {
+        self.try_extend(&[byte])
+    }
+
+    fn try_extend(&mut self, bytes: &[u8]) -> Result<(), Infallible> {
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn finalize(self) -> Result<(), Infallible> {
         Ok(())
     }
 }

@@ -17,7 +17,7 @@ pub struct Extensible<T>(pub Box<T>);
 
 impl<T: Serialize> Serialize for Extensible<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let bytes = postcard::to_stdvec(&self.0).map_err(S::Error::custom)?;
+        let bytes = postcard::to_vec(&self.0).map_err(S::Error::custom)?;
         serializer.serialize_bytes(&bytes)
     }
 }
@@ -56,7 +56,7 @@ mod tests {
     /// Encodes `value` between two other values, and decodes it as a `U`.
     fn carried<T: Serialize, U: DeserializeOwned>(value: T) -> U {
         let message = (7, Extensible(Box::new(value)), 8);
-        let bytes = postcard::to_stdvec(&message).expect("it can be written");
+        let bytes = postcard::to_vec(&message).expect("it can be written");
         let (before, read, after) = postcard::from_bytes(&bytes).expect("it can be read");
         let (7, Extensible(read), 8) = (before, read, after) else {
             panic!("{before} and {after} beside it");

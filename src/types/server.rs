@@ -105,7 +105,7 @@ mod tests {
     fn a_server_of_a_pair_is_one_byte_and_has_one_peer() {
         for (index, server) in ServerId::BOTH.into_iter().enumerate() {
             assert_eq!(server.index(), index);
-            assert_eq!(postcard::to_stdvec(&server), Ok(vec![u8::from(server)]));
+            assert_eq!(postcard::to_vec(&server), Ok(vec![u8::from(server)]));
             assert_ne!(server.peer(), server);
             assert_eq!(server.peer().peer(), server);
         }

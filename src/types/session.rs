@@ -182,7 +182,7 @@ mod tests {
         let long = "x".repeat(257);
         let refused = SessionName::new(long.as_str());
         assert_eq!(refused, Err(SessionNameError::TooLong { bytes: 257 }));
-        let bytes = postcard::to_stdvec(&long).expect("a string encodes");
+        let bytes = postcard::to_vec(&long).expect("a string encodes");
         assert!(postcard::from_bytes::<SessionName>(&bytes).is_err());
     }
 
@@ -190,7 +190,7 @@ mod tests {
     fn an_address_is_truncated_between_characters_even_when_it_is_decoded() {
         let long = format!("{}ä", "x".repeat(127));
         assert_eq!(ClientAddress::new(&long).as_str(), "x".repeat(127));
-        let bytes = postcard::to_stdvec(&long).expect("a string encodes");
+        let bytes = postcard::to_vec(&long).expect("a string encodes");
         let decoded = postcard::from_bytes::<ClientAddress>(&bytes);
         assert_eq!(decoded, Ok(ClientAddress::new(&long)));
     }
@@ -202,7 +202,7 @@ mod tests {
         assert!(Retention::new(Retention::MAX).is_ok());
         let longer = Retention::MAX + Duration::from_nanos(1);
         assert_eq!(Retention::new(longer), Err(RetentionError));
-        let bytes = postcard::to_stdvec(&86_400_001_u32).expect("a number encodes");
+        let bytes = postcard::to_vec(&86_400_001_u32).expect("a number encodes");
         assert!(postcard::from_bytes::<Retention>(&bytes).is_err());
     }
 }

@@ -113,7 +113,7 @@ mod tests {
     fn serde_has_the_text_of_a_ticket_and_debug_does_not() {
         let text = format!("{}7", "0123456789abcdef".repeat(2));
         let ticket: Ticket = text.parse().expect("a ticket");
-        let encoded = postcard::to_stdvec(&ticket).expect("it encodes");
+        let encoded = postcard::to_vec(&ticket).expect("it encodes");
         assert_eq!(postcard::from_bytes(&encoded), Ok(text));
         assert_eq!(postcard::from_bytes(&encoded), Ok(ticket));
         assert!(!format!("{ticket:?}").contains("0123"), "{ticket:?}");

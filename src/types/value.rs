@@ -82,7 +82,7 @@ mod tests {
         let long = "ä".repeat(512) + "x";
         let refused = LockValue::new(long.as_str());
         assert_eq!(refused, Err(ValueError::TooLong { bytes: 1025 }));
-        let bytes = postcard::to_stdvec(&long).expect("a string encodes");
+        let bytes = postcard::to_vec(&long).expect("a string encodes");
         assert!(postcard::from_bytes::<LockValue>(&bytes).is_err());
     }
 }

@@ -35,7 +35,7 @@ fn within(wait: Duration) -> context::Context {
 fn decoding_a_deadline_beyond_the_clock_panics() {
     let trace = ([0_u8; 16], 0_u64, 1_u32);
     let request = (0_u32, Duration::from_secs(u64::MAX), trace, 7_u64, 1_u64);
-    let bytes = postcard::to_stdvec(&request).expect("it encodes");
+    let bytes = postcard::to_vec(&request).expect("it encodes");
     let decoded = std::panic::catch_unwind(|| postcard::from_bytes::<ClientMessage<u64>>(&bytes));
     decoded.expect_err("refused");
 }
@@ -47,7 +47,7 @@ async fn a_deadline_of_years_panics_the_task_that_reads_it() {
     let mut server = BaseChannel::<u64, u64, _>::with_defaults(server);
     let century = Duration::from_hours(100 * 365 * 24);
     let trace = ([0_u8; 16], 0_u64, 1_u32);
-    let bytes = postcard::to_stdvec(&(0_u32, century, trace, 7_u64, 1_u64)).expect("it encodes");
+    let bytes = postcard::to_vec(&(0_u32, century, trace, 7_u64, 1_u64)).expect("it encodes");
     let request: ClientMessage<u64> = postcard::from_bytes(&bytes).expect("it decodes");
     client.send(request).await.expect("sent");
     assert!(

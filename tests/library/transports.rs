@@ -149,7 +149,7 @@ async fn echo(client: &EchoClient, text: &str, times: u32) -> Result<String, Rpc
 fn request_frame(wait: Duration) -> Vec<u8> {
     let trace = ([0_u8; 16], 0_u64, 1_u32);
     let message = (0_u32, "hello", 1_u32);
-    frame(&postcard::to_stdvec(&(0_u32, wait, trace, 7_u64, message)).expect("it encodes"))
+    frame(&postcard::to_vec(&(0_u32, wait, trace, 7_u64, message)).expect("it encodes"))
 }
 
 fn frame(body: &[u8]) -> Vec<u8> {

@@ -88,8 +88,8 @@ where
 }
 
 fn is_written_as_it_is_read<T: Serialize + DeserializeOwned + Debug>(message: &T) {
-    let bytes = postcard::to_stdvec(message).expect("it encodes");
+    let bytes = postcard::to_vec(message).expect("it encodes");
     let again: T = postcard::from_bytes(&bytes).expect("what was written is read");
-    let bytes_again = postcard::to_stdvec(&again).expect("it encodes");
+    let bytes_again = postcard::to_vec(&again).expect("it encodes");
     assert_eq!(bytes, bytes_again, "{message:?}");
 }

@@ -1,6 +1,6 @@
 //! The fuzz targets. Each takes an input, and panics if it shows a bug.
 //!
-//! cargo-fuzz calls them on nightly, and the tests of the programs replay the corpus on stable.
+//! cargo-fuzz calls them, and the tests of the programs replay the corpus.
 
 #![expect(clippy::missing_panics_doc, reason = "a panic is how a target reports")]
 

@@ -228,7 +228,7 @@ pub(crate) fn frame(body: &[u8]) -> Vec<u8> {
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_stdvec(value).expect("it encodes")
+    postcard::to_vec(value).expect("it encodes")
 }
 
 impl Deadline {

@@ -11,7 +11,7 @@ pub fn names(data: &[u8]) {
         assert_eq!(name.is_ok(), good, "{text:?}");
         if let Ok(name) = name {
             assert_eq!(name.as_str(), text);
-            let wire = postcard::to_stdvec(&name).expect("it encodes");
+            let wire = postcard::to_vec(&name).expect("it encodes");
             assert_eq!(postcard::from_bytes::<LockName>(&wire).as_ref(), Ok(&name));
         }
     }

@@ -38,7 +38,7 @@ pub(super) async fn tell(clerk: &Clerk, names: &[LockName], is_verbose: bool) ->
         complain("lockc", &waiting_now(clerk, names, CALL_TIMEOUT).await);
     }
     if !io::stderr().is_terminal() {
-        return pending().await;
+        pending::<()>().await;
     }
     let line = Line::new();
     loop {

@@ -23,7 +23,7 @@ pub(super) struct Journal {
 
 impl Journal {
     pub(super) fn new(machine: &Machine, view: View, scope: &Scope) -> Self {
-        let scope = postcard::to_stdvec(scope).expect("text can be encoded");
+        let scope = postcard::to_vec(scope).expect("text can be encoded");
         Self {
             history: (machine.cluster(), view),
             scope: xxh3_64(&scope),

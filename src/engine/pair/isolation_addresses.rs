@@ -160,7 +160,7 @@ impl IsolationAddresses {
     /// Checks the addresses for as long as it is polled, which also keeps their names resolved.
     pub(super) async fn monitor(&self) -> Infallible {
         if self.is_empty() {
-            return pending().await;
+            pending::<()>().await;
         }
         loop {
             let checked = self.check().await;

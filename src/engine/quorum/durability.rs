@@ -10,6 +10,7 @@ use super::disk::simulated::SimulatedDisk;
 use super::entry::{Entry, Membership};
 use super::protocol::{Position, SnapshotMeta, Vote};
 use super::{QuorumHandle, Storage};
+use crate::rpc::malformed;
 use crate::types::{MemberId, Term};
 
 /// What the members of one cluster must keep. Clones share it.
@@ -172,5 +173,5 @@ impl Installation {
 }
 
 fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    postcard::from_bytes(bytes).map_err(|error| error.to_string())
+    postcard::from_bytes(bytes).map_err(|error| malformed(error).to_string())
 }

@@ -113,20 +113,17 @@ impl Entry {
             Self::ClockedGenesis { .. } => Some(CLOCK_TOKENS_VERSION),
             _ => commands.iter().filter_map(Command::required_version).max(),
         };
-        let bytes = match required {
-            Some(version) => postcard::to_stdvec(&(REQUIRES, version, self)),
-            None => postcard::to_stdvec(self),
-        };
+        let mut bytes = match required {
+            Some(version) => postcard::to_vec(&(REQUIRES, version, self)),
+            None => postcard::to_vec(self),
+        }
+        .expect("memory takes everything");
         // The format of a command is frozen, so the notes of breaks follow the entry.
-        let bytes = match BreakNotes::of(commands) {
-            Some(notes) => bytes.and_then(|bytes| postcard::to_extend(&notes, bytes)),
-            None => bytes,
-        };
+        if let Some(notes) = BreakNotes::of(commands) {
+            postcard::to_extend(&notes, &mut bytes).expect("memory takes everything");
+        }
         // The log keeps the entry in memory, where spare capacity would not be counted.
-        bytes
-            .expect("memory takes everything")
-            .into_boxed_slice()
-            .into()
+        bytes.into_boxed_slice().into()
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, UnreadableEntry> {
@@ -198,7 +195,7 @@ mod tests {
         assert_eq!(Entry::decode(&bytes).as_ref(), Ok(&noted));
         assert_eq!(Entry::required_version(&bytes), None);
         // A stored entry may have no notes after it.
-        let stored = postcard::to_stdvec(&noted).expect("it encodes");
+        let stored = postcard::to_vec(&noted).expect("it encodes");
         assert_eq!(Entry::decode(&stored), Ok(entry(None)));
     }
 }

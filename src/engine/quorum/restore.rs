@@ -239,7 +239,7 @@ fn begin_log(dir: &RestoreDir, me: MemberId) -> Result<(), DiskError> {
         candidate: me,
         is_elected: false,
     };
-    let vote = postcard::to_stdvec(&vote).expect("memory takes everything");
+    let vote = postcard::to_vec(&vote).expect("memory takes everything");
     let (mut wal, _) = Wal::open(dir.disk(), dir.identity(), None, SEGMENT_BYTES)?;
     wal.write(&[Change::Vote(vote.into()), Change::Purge(FIRST.into())])?;
     wal.tidy()

@@ -143,7 +143,7 @@ enum Written {
 }
 
 fn begin(snapshots: &SnapshotStore, meta: &SnapshotMeta) -> io::Result<SnapshotWriter> {
-    let header = postcard::to_stdvec(meta).map_err(io::Error::other)?;
+    let header = postcard::to_vec(meta).map_err(io::Error::other)?;
     Ok(snapshots.begin(meta.last.unwrap_or_default().into(), &header)?)
 }
 

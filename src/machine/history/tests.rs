@@ -98,7 +98,7 @@ impl World {
         let mut grants = Vec::new();
         loop {
             let page = self.machine.history(&request);
-            let bytes = postcard::to_stdvec(&page).expect("it encodes").len();
+            let bytes = postcard::to_vec(&page).expect("it encodes").len();
             assert!(bytes < crate::config::MAX_PAYLOAD_BYTES, "{bytes}");
             grants.extend(page.grants);
             request.before = page.next;

@@ -36,7 +36,7 @@ fn a_full_window_takes_a_kilobyte_of_memory_and_of_the_wire() {
         outcomes.forget_below(Seq(31), |_, _| {});
     }
     assert!(outcomes.words.capacity() * size_of::<u64>() <= 1_032);
-    let wire = postcard::to_stdvec(&outcomes).expect("it encodes");
+    let wire = postcard::to_vec(&outcomes).expect("it encodes");
     assert!(wire.len() <= outcomes.encoded_bytes() && wire.len() < 1_350);
 }
 
@@ -125,7 +125,7 @@ proptest! {
             prop_assert_eq!(outcomes.iter().collect::<Vec<_>>(), all);
             let next = map.keys().last().map_or(Seq(first_incomplete), |seq| seq.next());
             prop_assert_eq!(outcomes.next_seq(), next);
-            let wire = postcard::to_stdvec(&outcomes).expect("it encodes");
+            let wire = postcard::to_vec(&outcomes).expect("it encodes");
             prop_assert_eq!(postcard::from_bytes(&wire), Ok(outcomes.clone()));
         }
     }

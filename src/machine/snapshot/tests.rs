@@ -31,7 +31,7 @@ fn chunks(mut snapshot: Snapshot, max_bytes: usize) -> Vec<Chunk> {
     chunks
         .iter()
         .map(|chunk| {
-            let bytes = postcard::to_stdvec(chunk).expect("a chunk encodes");
+            let bytes = postcard::to_vec(chunk).expect("a chunk encodes");
             assert!(bytes.len() <= max_bytes, "{} > {max_bytes}", bytes.len());
             postcard::from_bytes(&bytes).expect("a chunk decodes")
         })
@@ -77,7 +77,7 @@ fn a_received_machine_equals_the_original_for_any_size_of_chunks() {
 #[test]
 fn chunks_are_filled() {
     let chunks = chunks(large().snapshot(), MAX_PAYLOAD_BYTES);
-    let bytes = |chunk| postcard::to_stdvec(chunk).expect("a chunk encodes").len();
+    let bytes = |chunk| postcard::to_vec(chunk).expect("a chunk encodes").len();
     let (_, full) = chunks.split_last().expect("there is a chunk");
     assert!(
         full.iter()
@@ -113,7 +113,7 @@ fn a_state_without_new_features_keeps_its_released_chunks() {
             &it.sessions,
             &it.retained,
         );
-        assert_eq!(postcard::to_stdvec(&it), postcard::to_stdvec(&released));
+        assert_eq!(postcard::to_vec(&it), postcard::to_vec(&released));
     }
 }
 
@@ -231,7 +231,7 @@ fn impossible_session() -> Session {
         Seq(0),
         vec![0_u64],
     );
-    let bytes = postcard::to_stdvec(&parts).expect("it encodes");
+    let bytes = postcard::to_vec(&parts).expect("it encodes");
     postcard::from_bytes(&bytes).expect("it decodes as a session")
 }
 
@@ -323,7 +323,7 @@ fn sessions_with_the_longest_numbers_are_cut_to_fit() {
     assert!(chunks(machine.snapshot(), MAX_PAYLOAD_BYTES).len() > 1);
     let first = machine.snapshot().next_chunk(SMALL).expect("a chunk");
     let reckoned = first.sessions.iter().map(|(id, session)| {
-        postcard::to_stdvec(id).expect("it encodes").len() + session.encoded_bytes()
+        postcard::to_vec(id).expect("it encodes").len() + session.encoded_bytes()
     });
     assert!(HEADER_BYTES + reckoned.sum::<usize>() <= SMALL);
     assert_eq!(machine.snapshot().op(), machine.op());
@@ -432,7 +432,7 @@ fn the_reckoned_size_of_a_queue_entry_is_an_upper_bound() {
         }),
     };
     let reckoned = name.as_str().len() + ENTRY_BYTES;
-    let bytes = postcard::to_stdvec(&(name, OpNumber(u64::MAX), entry)).expect("it encodes");
+    let bytes = postcard::to_vec(&(name, OpNumber(u64::MAX), entry)).expect("it encodes");
     assert!(bytes.len() <= reckoned, "{} > {reckoned}", bytes.len());
 }
 

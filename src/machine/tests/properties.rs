@@ -218,11 +218,11 @@ proptest! {
     #[test]
     fn a_command_survives_the_wire(commands in commands()) {
         for command in &commands {
-            let bytes = postcard::to_stdvec(command).expect("a command encodes").len();
+            let bytes = postcard::to_vec(command).expect("a command encodes").len();
             let most = command.max_encoded_bytes();
             prop_assert!(bytes <= most && most <= bytes + 80, "{bytes} {most}");
         }
-        let bytes = postcard::to_stdvec(&commands).expect("commands encode");
+        let bytes = postcard::to_vec(&commands).expect("commands encode");
         let decoded: Vec<Command> = postcard::from_bytes(&bytes).expect("they decode");
         prop_assert_eq!(decoded, commands);
     }

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{self, Poll};
 
 use futures::task::AtomicWaker;
-use postcard::experimental::serialized_size;
+use postcard::serialized_size;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tarpc::client::RpcError;

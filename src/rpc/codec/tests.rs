@@ -4,7 +4,7 @@ type Requests = Codec<ClientMessage<String>, Response<String>>;
 
 fn request(wait: Duration) -> Vec<u8> {
     let trace = ([0_u8; 16], 0_u64, 1_u32);
-    postcard::to_stdvec(&(0_u32, wait, trace, 7_u64, "hello")).expect("it encodes")
+    postcard::to_vec(&(0_u32, wait, trace, 7_u64, "hello")).expect("it encodes")
 }
 
 fn decoded_wait(body: &[u8]) -> io::Result<Duration> {
@@ -43,15 +43,17 @@ fn a_deadline_beyond_the_clock_is_an_error() {
 
 #[test]
 fn a_duration_that_overflows_itself_is_an_error() {
-    let frame = postcard::to_stdvec(&(0_u32, u64::MAX, u32::MAX)).expect("it encodes");
-    decoded_wait(&frame).expect_err("refused");
+    let frame = postcard::to_vec(&(0_u32, u64::MAX, u32::MAX)).expect("it encodes");
+    let error = decoded_wait(&frame).expect_err("refused");
+    assert!(error.to_string().contains("an invalid value"), "{error}");
 }
 
 #[test]
 fn no_truncated_request_causes_a_panic() {
     let whole = request(Duration::from_secs(1));
     for length in 0..whole.len() {
-        assert!(decoded_wait(&whole[..length]).is_err(), "{length}");
+        let error = decoded_wait(&whole[..length]).expect_err("refused");
+        assert_eq!(error.to_string(), "the data ends too early", "{length}");
     }
 }
 
@@ -59,7 +61,8 @@ fn no_truncated_request_causes_a_panic() {
 fn bytes_after_the_message_are_an_error() {
     let mut body = request(Duration::from_secs(1));
     body.push(0);
-    decoded_wait(&body).expect_err("refused");
+    let error = decoded_wait(&body).expect_err("refused");
+    assert_eq!(error.to_string(), "bytes after the end of the message");
 }
 
 #[test]

@@ -20,14 +20,14 @@ fn entry(weight: u32, value: Option<&str>) -> QueueEntryInfo {
 }
 
 fn carried<T: Serialize + DeserializeOwned>(message: &T) -> T {
-    postcard::from_bytes(&postcard::to_stdvec(message).expect("it encodes")).expect("it decodes")
+    postcard::from_bytes(&postcard::to_vec(message).expect("it encodes")).expect("it decodes")
 }
 
 #[test]
 fn an_entry_keeps_its_released_bytes() {
     assert_eq!(released_entry(), entry(1, None));
     let entry = entry(3, Some("db-1:7000"));
-    assert_eq!(postcard::to_stdvec(&entry), Ok(RELEASED_BYTES.to_vec()));
+    assert_eq!(postcard::to_vec(&entry), Ok(RELEASED_BYTES.to_vec()));
     assert_eq!(carried(&entry), released_entry());
 }
 

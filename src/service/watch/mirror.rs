@@ -167,7 +167,7 @@ impl Mirror {
         let holders: Vec<_> = entries
             .map(|it| (it.token, &it.value, it.is_left))
             .collect();
-        let bytes = postcard::to_stdvec(&(self.is_unowned(), holders));
+        let bytes = postcard::to_vec(&(self.is_unowned(), holders));
         xxh3_64(&bytes.expect("text and numbers can be encoded"))
     }
 }

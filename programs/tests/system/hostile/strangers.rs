@@ -285,7 +285,7 @@ async fn random_bytes_after_a_good_preface_hurt_nobody() {
 fn request(number: u64, wait: Duration, request: &LockServiceRequest) -> Vec<u8> {
     let trace = ([0_u8; 16], 0_u64, 1_u32);
     let message = (0_u32, wait, trace, number, request);
-    frame(&postcard::to_stdvec(&message).expect("it encodes"))
+    frame(&postcard::to_vec(&message).expect("it encodes"))
 }
 
 #[tokio::test]

@@ -19,7 +19,7 @@ fn servers_are_read_from_a_list_or_from_a_string() {
         assert_eq!(read(value).as_ref(), Ok(&pair));
         assert_eq!(serde_json::from_str(value).ok().as_ref(), Some(&pair));
     }
-    let binary = postcard::to_stdvec(&pair).expect("it is encoded");
+    let binary = postcard::to_vec(&pair).expect("it is encoded");
     assert_eq!(postcard::from_bytes(&binary), Ok(pair));
     for wrong in ["[]", r#"["a:1", "a:1"]"#, r#"["a:1,b:2"]"#, "[5100]"] {
         assert!(read(wrong).is_err(), "{wrong}");

@@ -128,7 +128,7 @@ impl World {
             self.send()?.expect("it is not refused")
         };
         self.is_held = false;
-        let bytes = postcard::to_stdvec(&answer).expect("it encodes");
+        let bytes = postcard::to_vec(&answer).expect("it encodes");
         assert!(bytes.len() <= MAX_PAYLOAD_BYTES, "{}", bytes.len());
         match postcard::from_bytes(&bytes) {
             Ok(Answer::Updates(updates)) => Some(*updates),

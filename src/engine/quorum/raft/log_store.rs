@@ -18,6 +18,7 @@ use crate::engine::quorum::entry::Entry;
 use crate::engine::quorum::metadata::MetadataStore;
 use crate::engine::quorum::protocol::{Position, Vote};
 use crate::poison::locked;
+use crate::rpc::malformed;
 use crate::types::Term;
 
 /// After how many more bytes the growth of the log is announced. 128 KiB: a tenth of the smallest
@@ -64,7 +65,7 @@ impl LogStore {
         let vote = recovered
             .vote
             .map(|vote| postcard::from_bytes::<Vote>(&vote));
-        let latest_vote = vote.transpose().map_err(io::Error::other)?;
+        let latest_vote = vote.transpose().map_err(malformed)?;
         let kept = Kept {
             vote: latest_vote.map(Into::into),
             latest_vote,
@@ -152,7 +153,7 @@ impl RaftLogStorage<Types> for LogStore {
         // one at its voters. Skipping the write is safe because no member leads again after a
         // restart without an election, and none votes twice in a term (`leader_id_std`).
         if old.is_none_or(|old| (old.term, old.candidate) != (new.term, new.candidate)) {
-            let encoded = postcard::to_stdvec(&new).map_err(io::Error::other)?;
+            let encoded = postcard::to_vec(&new).map_err(io::Error::other)?;
             self.write(Change::Vote(encoded.into())).await?;
         }
         self.kept().vote = Some(*vote);

@@ -17,6 +17,7 @@ use crate::engine::quorum::disk::{SnapshotFile, SnapshotStore};
 use crate::engine::quorum::protocol::SnapshotMeta;
 use crate::engine::quorum::snapshots::{self, Decoder};
 use crate::machine::Machine;
+use crate::rpc::malformed;
 use crate::types::Term;
 
 /// How many entries to send to the driver at a time. More would delay its other messages.
@@ -155,7 +156,7 @@ impl RaftStateMachine<Types> for StateMachine {
 
 /// Describes a file to openraft by its own header, so that the position is that of the data.
 pub(super) fn snapshot_of(snapshot: SnapshotFile) -> io::Result<RaftSnapshot> {
-    let meta: SnapshotMeta = postcard::from_bytes(snapshot.header()).map_err(io::Error::other)?;
+    let meta: SnapshotMeta = postcard::from_bytes(snapshot.header()).map_err(malformed)?;
     let meta = meta.try_into().map_err(io::Error::other)?;
     Ok(Snapshot { meta, snapshot })
 }

@@ -88,7 +88,7 @@ impl Follower {
                 membership: self.membership.clone(),
             },
             number: 0,
-            chunk: postcard::to_stdvec(&chunk).unwrap().into(),
+            chunk: postcard::to_vec(&chunk).unwrap().into(),
             is_last: true,
         };
         let installed = self.client.install(without_deadline(), part).await;

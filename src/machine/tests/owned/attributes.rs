@@ -35,7 +35,7 @@ impl TestSession {
 }
 
 fn wire_bytes(message: impl HasAttributes + serde::Serialize) -> usize {
-    postcard::to_stdvec(&Detailed(message))
+    postcard::to_vec(&Detailed(message))
         .expect("it encodes")
         .len()
 }

@@ -20,7 +20,7 @@ fn a_listing_shows_every_lock_once_page_by_page() {
         let mut next = Some(Cursor::default());
         while let Some(from) = next {
             let page = machine.list(&|name| name.as_str().starts_with(prefix), &from);
-            let bytes = postcard::to_stdvec(&page).expect("it encodes");
+            let bytes = postcard::to_vec(&page).expect("it encodes");
             assert!(bytes.len() <= crate::config::MAX_PAYLOAD_BYTES);
             names.extend(page.locks.into_iter().map(|lock| lock.name));
             next = page.next;
@@ -109,7 +109,7 @@ fn a_listing_of_queue_entries_and_long_names_fits_and_makes_progress() {
     let mut next = Some(Cursor::default());
     while let Some(from) = next {
         let page = machine.list(&|_| true, &from);
-        let bytes = postcard::to_stdvec(&page).expect("it encodes").len();
+        let bytes = postcard::to_vec(&page).expect("it encodes").len();
         assert!(bytes <= crate::config::MAX_PAYLOAD_BYTES, "{bytes}");
         assert_ne!(page.next, Some(from), "it gets on");
         listed += page.locks.len();

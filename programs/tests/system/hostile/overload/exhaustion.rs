@@ -123,7 +123,7 @@ async fn frames_that_are_begun_and_never_ended_cost_little() {
 fn request(number: u32, request: &LockServiceRequest) -> Vec<u8> {
     let trace = ([0_u8; 16], 0_u64, 1_u32);
     let message = (0_u32, TIMEOUT, trace, u64::from(number), request);
-    let body = postcard::to_stdvec(&message).expect("it encodes");
+    let body = postcard::to_vec(&message).expect("it encodes");
     let length = u32::try_from(body.len()).expect("a small frame");
     [&length.to_be_bytes()[..], &body].concat()
 }
