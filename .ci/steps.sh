@@ -110,7 +110,7 @@ check_exhaustively() {
 # Type-checks everything for macOS, and the client for Windows. If the toolchain lacks these
 # targets, installs one from conda-forge.
 check_platforms() {
-    local mac=aarch64-apple-darwin windows=x86_64-pc-windows-msvc root features
+    local mac=aarch64-apple-darwin windows=x86_64-pc-windows-msvc root features older=()
     root=$(rustc --print sysroot)
     if ! [[ -d $root/lib/rustlib/$mac && -d $root/lib/rustlib/$windows ]]; then
         if ! command -v micromamba >/dev/null; then
@@ -120,10 +120,12 @@ check_platforms() {
         root=$PWD/target/conda/rust
         [[ -x $root/bin/cargo ]] || micromamba create -y -q -p "$root" -c conda-forge \
             rust=1.96.0 "rust-std-$mac" "rust-std-$windows" >/dev/null
+        older=("RUSTC_WORKSPACE_WRAPPER=$PWD/.ci/older-rustc")
     fi
     local check=(
-        env "PATH=$root/bin:$PATH" RUSTFLAGS=-Dwarnings
-        cargo check --locked --keep-going --config .ci/cross.toml --target-dir target/cross
+        env "PATH=$root/bin:$PATH" RUSTFLAGS=-Dwarnings ${older[@]+"${older[@]}"}
+        cargo check --locked --keep-going --ignore-rust-version
+        --config .ci/cross.toml --target-dir target/cross
     )
     for features in "" blocking,tls; do
         "${check[@]}" --target "$windows" --package lockservice --features "$features"

@@ -150,7 +150,7 @@ pub(crate) fn shards_of(id: &str, replicas: &BTreeSet<&str>) -> BTreeSet<u32> {
         }
     }
     let own = shares.into_iter().find(|(it, _)| *it == id);
-    own.map(|(_, share)| share).unwrap_or_default()
+    own.map_or_default(|(_, share)| share)
 }
 
 /// Owns a shard whenever it is assigned to this replica, until the channel ends.

@@ -216,7 +216,7 @@ impl Authority {
 /// The contents of a server's or a client's certificate. The first name is also its common name.
 fn leaf(names: Vec<SanType>, usages: Vec<ExtendedKeyUsagePurpose>) -> CertificateParams {
     let mut params = CertificateParams::default();
-    let name = names.first().map(name_text).unwrap_or_default();
+    let name = names.first().map_or_default(name_text);
     params.distinguished_name.push(DnType::CommonName, name);
     params.subject_alt_names = names;
     // By default, rcgen derives the serial number from the key. A renewal keeps the key, and would

@@ -63,7 +63,6 @@ pub fn before_main() {
 }
 
 /// Runs `lockc` with the command line of this process.
-#[must_use]
 pub fn main() -> ExitCode {
     if let Some(code) = run::subprocess_main() {
         return code;

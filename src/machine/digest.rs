@@ -208,7 +208,7 @@ pub(super) fn of_value(request: &AcquireRequest, value: &LockValue) -> EntryHash
 /// Hashes the version that a state requires. None adds nothing, as stored digests expect.
 pub(super) fn of_version(required: Option<u16>) -> Sum {
     let hash = |version: u16| EntryHash::new(Kind::Version, &version.to_le_bytes()).into();
-    required.map(hash).unwrap_or_default()
+    required.map_or_default(hash)
 }
 
 pub(super) fn of_outcome(number: SessionId, seq: Seq, outcome: bool) -> EntryHash {

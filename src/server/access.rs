@@ -156,7 +156,7 @@ impl Caller {
     /// Its quotas under the current policy.
     pub(super) fn quotas(&self) -> Quotas {
         let identity = self.access.policy.borrow().identify(&self.credentials);
-        identity.map(|it| it.quotas).unwrap_or_default()
+        identity.map_or_default(|it| it.quotas)
     }
 
     /// The name of its identity, if the policy knows it.

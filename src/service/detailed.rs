@@ -55,7 +55,7 @@ impl<'de, T: HasAttributes + Deserialize<'de>> Deserialize<'de> for Detailed<T> 
         message.restore_attributes(&mut || {
             let found = trailer.next_if(|(at, _)| *at == position);
             position += 1;
-            found.map(|(_, attributes)| attributes).unwrap_or_default()
+            found.map_or_default(|(_, attributes)| attributes)
         });
         Ok(Self(message))
     }

@@ -117,7 +117,6 @@ impl Servers {
     }
 
     /// The ids of the servers, in order.
-    #[must_use]
     pub fn ids(
         &self,
     ) -> impl DoubleEndedIterator<Item = ServerId> + ExactSizeIterator + Clone + use<> {

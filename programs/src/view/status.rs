@@ -234,7 +234,7 @@ impl ClusterStatus {
             tokens_ahead_seconds: tokens_ahead.map(|ahead| ahead.as_secs()),
             servers: reports.iter().map(line).collect(),
             errors: errors.cloned().collect(),
-            followers: leader.map(|it| it.peers.clone()).unwrap_or_default(),
+            followers: leader.map_or_default(|it| it.peers.clone()),
         };
         status.reason = (!status.whole).then(|| status.why_not_whole());
         status

@@ -290,5 +290,5 @@ fn http() -> Vec<Way> {
 fn python() -> String {
     let script = "import sys; print(sys.executable, end='')";
     let output = Command::new("python3").args(["-Sc", script]).output();
-    String::from_utf8_lossy(&output.map(|it| it.stdout).unwrap_or_default()).into_owned()
+    String::from_utf8_lossy(&output.map_or_default(|it| it.stdout)).into_owned()
 }

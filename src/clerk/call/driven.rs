@@ -221,7 +221,6 @@ pub(in crate::clerk) fn expect_runtime() -> Handle {
 
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt as _;
     use tokio::sync::oneshot;
 
     use super::*;

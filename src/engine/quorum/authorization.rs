@@ -86,7 +86,7 @@ impl Shared {
         let listed = self.raft_state.borrow().membership.members.clone();
         if listed.is_empty() && self.provisional.started_empty {
             let bootstrap = self.identity.borrow().clone().and_then(|it| it.bootstrap);
-            return bootstrap.map(|it| it.members).unwrap_or_default();
+            return bootstrap.map_or_default(|it| it.members);
         }
         let located = |id| Some((id, self.addresses.of(id)?));
         listed.into_keys().filter_map(located).collect()

@@ -141,9 +141,7 @@ impl Shared {
             Some(leader) => {
                 self.metrics.role_changes.add("follows");
                 let address = self.addresses.of(*leader);
-                let at = address
-                    .map(|address| format!(" at {address}"))
-                    .unwrap_or_default();
+                let at = address.map_or_default(|address| format!(" at {address}"));
                 tracing::info!("member {} follows {leader}{at} in term {term}", self.me);
             }
             None => {}

@@ -126,7 +126,7 @@ fn replay(path: &Path, dir: StoppedDir) -> Result<SavedState, SourceError> {
         None => Replay::new(Machine::default(), UnixTime(0)),
         Some(file) => {
             let machine = read_snapshot(file)?.map_err(|error| damaged(error.to_string()))?;
-            Replay::new(machine, file.written().map(Into::into).unwrap_or_default())
+            Replay::new(machine, file.written().map_or_default(Into::into))
         }
     };
     for entry in dir.entries {

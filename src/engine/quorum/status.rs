@@ -41,7 +41,7 @@ impl QuorumHandle {
         let state = self.0.requests.status().await;
         let raft_state = self.0.raft_state.borrow().clone();
         let consensus = self.0.consensus.get();
-        let progress = consensus.map(Consensus::progress).unwrap_or_default();
+        let progress = consensus.map_or_default(Consensus::progress);
         let leads = raft_state.role == RaftRole::Leader;
         let snapshot = self.0.storage.snapshots().current();
         let is_removed = self.0.is_removed();

@@ -63,8 +63,8 @@ pub(in crate::lockc) fn overview_table(locks: &[LockInfo], width: Option<usize>)
             who = format!("{who} +{others}{more}");
         }
         let name = escaped(lock.name.as_str()).to_string();
-        let value = first.map(value).unwrap_or_default();
-        let retained = first.map(retention).unwrap_or_default();
+        let value = first.map_or_default(value);
+        let retained = first.map_or_default(retention);
         let waiters = lock.waiters.to_string();
         [name, who, lock_mode(lock), waiters, retained, value]
     };

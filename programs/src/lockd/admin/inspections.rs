@@ -77,9 +77,7 @@ impl Question {
         let argument = |key: &str| {
             let mut arguments = form_urlencoded::parse(query.as_bytes());
             let found = arguments.find(|(name, _)| name == key);
-            found
-                .map(|(_, value)| value.into_owned())
-                .unwrap_or_default()
+            found.map_or_default(|(_, value)| value.into_owned())
         };
         Some(match path {
             "/whole" => Self::Whole,

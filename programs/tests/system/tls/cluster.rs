@@ -73,7 +73,7 @@ impl Cluster {
     pub(super) async fn wait_until_whole(&self, client: Option<&Identity>) {
         let status = async || {
             let mut lockc = self.lockc(&["status", "--json"]);
-            lockc.args(client.map(Identity::options).unwrap_or_default());
+            lockc.args(client.map_or_default(Identity::options));
             let output = lockc.output().expect("lockc runs").stdout;
             serde_json::from_slice::<Value>(&output).expect("JSON")
         };

@@ -126,7 +126,7 @@ impl Pair {
 
     /// What `lockc status` says. `client`: none for one without TLS.
     pub(crate) fn status(&self, client: Option<&Identity>) -> Value {
-        let options = client.map(Identity::options).unwrap_or_default();
+        let options = client.map_or_default(Identity::options);
         let args = ["--timeout", "300ms", "status", "--json"];
         let output = self.lockc(&args).args(&options).output();
         serde_json::from_slice(&output.expect("lockc runs").stdout).expect("JSON")

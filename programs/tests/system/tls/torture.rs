@@ -22,7 +22,7 @@ impl Torture {
     pub(crate) async fn start(servers: &[String], place: &Path, client: Option<&Identity>) -> Self {
         let name = if client.is_some() { "tls" } else { "plaintext" };
         let file = |kind: &str| place.join(format!("{name}.{kind}"));
-        let mut options = client.map(Identity::options).unwrap_or_default();
+        let mut options = client.map_or_default(Identity::options);
         options.push(format!("--servers={}", servers.join(",")));
         let history = format!("--history={}", file("history").display());
         let load = ["--clerks=2", "--in-flight=2", "--locks=8", "--owners=2"];

@@ -316,7 +316,7 @@ fn a_command_that_fills_several_pages_is_seen_whole() {
     world.release(writer);
     let pages = (1..10).find(|_| world.read().is_some());
     assert!(pages > Some(2), "{pages:?}");
-    assert!(world.mirrored() == world.truth());
+    assert_eq!(world.mirrored(), world.truth());
 }
 
 #[test]
@@ -330,7 +330,7 @@ fn an_observer_that_lags_skips_to_the_present_and_waiters_do_not_wake_it() {
     assert_eq!(world.answer(), None);
     (0..100).for_each(|_| world.set_value(holder));
     assert_eq!(world.events(), ["scanned"]);
-    assert!(world.mirrored() == world.truth());
+    assert_eq!(world.mirrored(), world.truth());
 }
 
 #[test]
@@ -357,7 +357,7 @@ fn a_watcher_resynchronizes_although_the_journal_overflows_during_every_scan() {
         world.read()
     });
     assert!(matches!(progress, Some(Progress::Scanned { .. })));
-    assert!(world.mirrored() == world.truth());
+    assert_eq!(world.mirrored(), world.truth());
 }
 
 #[test]

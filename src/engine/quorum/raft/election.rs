@@ -81,7 +81,7 @@ impl Elections {
         self.timer(|timer, now| {
             let health = timer.leader().and_then(|leader| self.links.health(leader));
             let link = health.map(|health| LeaderLink {
-                replied_at: health.replied_at.map(moment).unwrap_or_default(),
+                replied_at: health.replied_at.map_or_default(moment),
                 refused_at: health.refused_at.map(moment),
             });
             question(timer, now, link)

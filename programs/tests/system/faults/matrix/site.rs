@@ -88,7 +88,7 @@ impl Site {
         for (number, server) in site.servers.iter_mut().enumerate() {
             let told = &status["servers"][number];
             let id = told["member"]["id"].as_str();
-            server.id = id.map(str::to_owned).unwrap_or_default();
+            server.id = id.map_or_default(str::to_owned);
             if told["role"] == "leader" || told["role"] == "primary" {
                 site.leader = number;
             }

@@ -47,7 +47,7 @@ impl Cluster {
     /// The command line of a member, which sees its small disk if it has one.
     fn launch(&self, member: usize, address: &str) -> Launch {
         let disk = self.small_disk.as_ref().filter(|it| it.member == member);
-        let wrapper = disk.map(SmallDisk::enter).unwrap_or_default();
+        let wrapper = disk.map_or_default(SmallDisk::enter);
         self.member(member, address).under(wrapper)
     }
 

@@ -94,7 +94,7 @@ struct Replay {
 impl Replay {
     fn recovered(mut self, disk: &dyn Disk, identity: &Identity) -> Result<Recovered, DiskError> {
         let log = self.log(disk, identity)?;
-        Ok(log.map(|log| log.recovered).unwrap_or_default())
+        Ok(log.map_or_default(|log| log.recovered))
     }
 
     /// Reads all segments. Only a disk that belongs to no cluster may have none.
