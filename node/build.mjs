@@ -5,7 +5,7 @@ import { copyFileSync, rmSync, writeFileSync } from "node:fs";
 import { buildSync } from "esbuild";
 
 /** @type {import("esbuild").BuildOptions} */
-const common = { bundle: true, platform: "node", target: "node20" };
+const common = { bundle: true, platform: "node", target: "node26" };
 
 const [worker] = buildSync({
   ...common,

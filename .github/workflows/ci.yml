@@ -43,6 +43,9 @@ jobs:
       - uses: actions/checkout@v7
       # For the programs that `.ci/run` takes from conda-forge.
       - uses: mamba-org/setup-micromamba@v3
+      - uses: actions/setup-node@v7
+        with:
+          node-version: 26
       # The toolchain is the one in rust-toolchain.toml.
       - run: rustup toolchain install
       - if: matrix.step == 'platforms'

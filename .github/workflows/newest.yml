@@ -30,6 +30,9 @@ jobs:
     steps:
       - uses: actions/checkout@v7
       - uses: mamba-org/setup-micromamba@v3
+      - uses: actions/setup-node@v7
+        with:
+          node-version: 26
       - run: rustup toolchain install
       - if: matrix.step == 'node'
         run: npm --prefix node update --ignore-scripts

@@ -54,6 +54,9 @@ jobs:
       - run: cargo test --locked
       - run: sudo apt-get update
       - run: sudo apt-get install -y buildah
+      - uses: actions/setup-node@v7
+        with:
+          node-version: 26
       - run: rustup toolchain install && rustup component add llvm-tools
       - run: scripts/release
       # Debian's own image has the keys of its current release, which the runner may lack.

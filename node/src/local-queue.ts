@@ -436,7 +436,7 @@ export class LocalQueue {
     const grants = this.#grants;
     return setTimeout(() => {
       const [own] =
-        Array.from(this.#holders).find(([, it]) => it > this.#warnedOf && it <= grants) ?? [];
+        this.#holders.entries().find(([, it]) => it > this.#warnedOf && it <= grants) ?? [];
       // A pool whose other permits change hands is only busy.
       if (own === undefined || (this.#grants > grants && !excludes(own, terms))) return;
       this.#warnedOf = grants;

@@ -10,7 +10,6 @@ const MODULE_OPTIONS = new Set([
   "--import",
   "--loader",
   "--experimental-loader",
-  "--experimental-default-type",
   "--input-type",
 ]);
 

@@ -43,13 +43,12 @@ export class RecordWatch {
   /** Calls `onDone` if the job is done. Returns a function that ends this caller's watch. */
   add(terms: Terms, job: JobTerms, asksNow: boolean, onDone: () => void): () => void {
     const key = keyOf(job);
-    const watched: Watched = this.#jobs.get(key) ?? {
+    const watched: Watched = this.#jobs.getOrInsertComputed(key, () => ({
       terms,
       listeners: new Set(),
       timer: setTimeout(() => void this.#ask(watched), job.keptMs / READS_IN_RETENTION),
-    };
+    }));
     watched.listeners.add(onDone);
-    this.#jobs.set(key, watched);
     if (asksNow) void this.#ask(watched);
     return () => {
       if (!watched.listeners.delete(onDone) || watched.listeners.size > 0) return;

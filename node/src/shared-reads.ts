@@ -10,9 +10,7 @@ export class SharedReads {
 
   /** Returns false only if a `read` that began after this call has returned that. */
   isDone(key: string, read: () => Promise<boolean>): Promise<boolean> {
-    const next = this.#next.get(key) ?? this.#readNext(key, read);
-    this.#next.set(key, next);
-    return next;
+    return this.#next.getOrInsertComputed(key, () => this.#readNext(key, read));
   }
 
   async #readNext(key: string, read: () => Promise<boolean>): Promise<boolean> {

@@ -29,10 +29,8 @@ const warningsOf = (name: string) => warnings.filter((it) => it.includes(`"${nam
 
 /** A callback that runs until `finish` is called, whatever its signal says. */
 function work() {
-  let begin!: (job: Job) => void;
-  let finish!: (value: string) => void;
-  const begun = new Promise<Job>((resolve) => (begin = resolve));
-  const finished = new Promise<string>((resolve) => (finish = resolve));
+  const { promise: begun, resolve: begin } = Promise.withResolvers<Job>();
+  const { promise: finished, resolve: finish } = Promise.withResolvers<string>();
   const run = async (job: Job) => {
     begin(job);
     return finished;

@@ -100,7 +100,7 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
           return locks.request("c", async ({ token }) => token + lock.token);
         }`;
       const options = ["--strict", "--noEmit", "--module", "node16", "--lib", "es2022"];
-      const tsc = join(PACKAGE, "node_modules/typescript/bin/tsc");
+      const tsc = join(PACKAGE, "node_modules/@typescript/native/bin/tsc");
       const files = [write("typed.mts", source), write("typed.cts", source)];
       await run(t, tsc, ...options, "--skipLibCheck", "--types", "node", ...files).finish();
     },

@@ -212,5 +212,5 @@ test("the released variables are read, and the manifest is exported", () => {
     assert.equal(files[file], resolve(file));
   }
   const { engines } = require("lockservice/package.json") as { engines: unknown };
-  assert.deepEqual(engines, { node: ">=20" });
+  assert.deepEqual(engines, { node: ">=26" });
 });

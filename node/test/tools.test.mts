@@ -42,7 +42,7 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
     const directory = temporaryDirectory();
     const preload = join(directory, "pre load.cjs");
     writeFileSync(preload, `require("assert")(require("worker_threads").isMainThread)`);
-    // Node 20 lacks `--use-system-ca`. A profile shows each thread that got its option.
+    // A profile shows each thread that got its option.
     const NODE_OPTIONS =
       `-r "${preload}" --title a --v8_pool_size=2 --heap-prof --import="${preload}" ` +
       `--heap-prof-dir "${directory}" --input_type module --use-openssl-ca`;

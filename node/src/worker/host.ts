@@ -91,9 +91,5 @@ export class Host {
 /** Returns a function that gives the URLs with one name the same `Host`. */
 export function hostCache(): (name: string) => Host {
   const hosts = new Map<string, Host>();
-  return (name) => {
-    const host = hosts.get(name) ?? new Host(name);
-    hosts.set(name, host);
-    return host;
-  };
+  return (name) => hosts.getOrInsertComputed(name, () => new Host(name));
 }

@@ -91,8 +91,7 @@ function startHold(
   report: (it: Report) => void,
 ): Task {
   const { name } = terms.parameters;
-  const contenders = service.locks.get(name) ?? new Contenders();
-  service.locks.set(name, contenders);
+  const contenders = service.locks.getOrInsertComputed(name, () => new Contenders());
   contenders.requests++;
   const hold = new Hold(pool, contenders, terms, report);
   const done = hold.run(waited).then(() => {
@@ -120,13 +119,12 @@ function clientOf(json: string): Client {
   if (known !== undefined) return known;
   const settings = JSON.parse(json) as Settings;
   const key = JSON.stringify({ ...settings, name: undefined });
-  const service: Service = services.get(key) ?? {
+  const service = services.getOrInsertComputed(key, () => ({
     servers: new Servers(settings),
     locks: new Map(),
     wasUsed: true,
-  };
+  }));
   const client = { service, pool: new SessionPool(service.servers, settings.name), isOpen: true };
-  services.set(key, service);
   clients.set(json, client);
   return client;
 }
@@ -144,7 +142,7 @@ async function cleanUp({ settings, mayHaveWork }: Cleanup): Promise<void> {
 /** A program may give each of its jobs a client with a name or a timeout of its own. */
 function sweep(): void {
   forgetClients();
-  const needed = new Set(Array.from(clients.values(), (client) => client.service));
+  const needed = new Set(clients.values().map((client) => client.service));
   for (const [key, service] of services) {
     if (service.wasUsed) {
       service.wasUsed = false;
@@ -158,7 +156,7 @@ function sweep(): void {
 }
 
 function forgetClients(): void {
-  const used = new Set(Array.from(tasks.values(), (task) => task.pool));
+  const used = new Set(tasks.values().map((task) => task.pool));
   for (const [json, { service, pool, isOpen }] of clients) {
     if (!pool.isEmpty || used.has(pool)) service.wasUsed = true;
     else if (!isOpen) clients.delete(json);
@@ -170,7 +168,7 @@ function forgetClients(): void {
  * that exits waits on `stopped`.
  */
 async function stop(): Promise<void> {
-  const closeSessions = () => Promise.all(Array.from(clients.values(), ({ pool }) => pool.close()));
+  const closeSessions = () => Promise.all(clients.values().map(({ pool }) => pool.close()));
   const ending = Array.from(tasks.values()).filter(({ hold }) => !hold?.isAbandoned);
   for (const task of ending) if (!task.hold?.outlastsStop) task.command("cancel");
   await closeSessions();

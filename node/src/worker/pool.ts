@@ -81,9 +81,7 @@ export class SessionPool {
     const count = this.#sessions.size + this.#opening;
     if (count >= SESSIONS) return false;
     const slow = SLOW_SHARE * this.servers.timing.hedgeDelay;
-    return (
-      count < SESSIONS_IF_SLOW || Array.from(this.#sessions).every((it) => it.roundTrip < slow)
-    );
+    return count < SESSIONS_IF_SLOW || this.#sessions.values().every((it) => it.roundTrip < slow);
   }
 
   /** Sessions beyond the limit are the last resort, as other locks would keep them open. */

@@ -2,7 +2,6 @@
 
 import { connect, isIP, type Socket } from "node:net";
 import { connect as connectTls, type SecureContext } from "node:tls";
-import { toUSVString } from "node:util";
 
 import { now } from "../clock";
 import { LockError } from "../errors";
@@ -203,7 +202,7 @@ export class Server {
 /** As `URLSearchParams` does, but faster. */
 function encodeForm(parameters: Parameters = {}): string {
   return Object.entries(parameters)
-    .map(([key, value]) => `${key}=${encodeURIComponent(toUSVString(value))}`)
+    .map(([key, value]) => `${key}=${encodeURIComponent(value.toWellFormed())}`)
     .join("&");
 }
 
@@ -227,7 +226,10 @@ function interpret(request: Request, { status, content }: Response): Body {
   throw new Error(`status ${status}, not from a lockservice server`);
 }
 
-/** Turns the numbers of a JSON text into strings, as `JSON.parse` rounds tokens above 2^53. */
+/**
+ * Turns the numbers of a JSON text into strings, as `JSON.parse` rounds tokens above 2^53. A
+ * reviver could read their source text, but is slower.
+ */
 function quoteNumbers(content: string): string {
   return content.replace(/"(?:[^"\\]|\\.)*"|-?\d[\d.eE+-]*/g, (it) =>
     it.startsWith('"') ? it : `"${it}"`,

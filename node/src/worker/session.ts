@@ -102,7 +102,7 @@ export class Session {
   }
 
   get outlastsStop(): boolean {
-    return Array.from(this.#entries.values()).some((entry) => entry.outlastsStop);
+    return this.#entries.values().some((entry) => entry.outlastsStop);
   }
 
   /** The waiters that could be granted now, the newest first. */
@@ -252,7 +252,7 @@ export class Session {
     this.#renewal = "running";
     this.#released.clear();
     try {
-      if (Array.from(this.#entries.values()).some((entry) => entry.needsLease)) {
+      if (this.#entries.values().some((entry) => entry.needsLease)) {
         await this.servers.lanes.renew.run(() => this.#renew(start), signal);
       }
       if (!signal.aborted) this.#renewalTimer = this.#renewAfter(start);
@@ -294,7 +294,7 @@ export class Session {
 
   #hasUnknown(tokens: Set<bigint | undefined>): boolean {
     for (const entry of this.#entries.values()) this.#unknown.delete(entry.token);
-    return Array.from(tokens).some((token) => this.#unknown.has(token));
+    return !tokens.isDisjointFrom(this.#unknown);
   }
 
   #askAll(): void {

@@ -174,11 +174,10 @@ export class Waiter {
   }
 
   async #sleep(time: number): Promise<void> {
-    let timer: NodeJS.Timeout | undefined;
-    await new Promise<void>((resolve) => {
-      this.#resume = resolve;
-      timer = setTimeout(resolve, time);
-    });
+    const { promise, resolve }: PromiseWithResolvers<void> = Promise.withResolvers();
+    this.#resume = resolve;
+    const timer = setTimeout(resolve, time);
+    await promise;
     clearTimeout(timer);
   }
 }

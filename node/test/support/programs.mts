@@ -9,7 +9,6 @@ import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { after, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { fileURLToPath } from "node:url";
 
 export type Env = Record<string, string>;
 
@@ -17,7 +16,7 @@ export type Env = Record<string, string>;
 export const PATIENCE = { timeout: 400_000 };
 
 /** The directory of package.json. The tests run compiled, in its `build/`. */
-export const PACKAGE = fileURLToPath(new URL("..", import.meta.url));
+export const PACKAGE = join(import.meta.dirname, "..");
 
 // The caller's settings must not reach the clients of a test.
 for (const name of Object.keys(process.env).filter((it) => it.startsWith("LOCK_"))) {
@@ -80,8 +79,7 @@ export class Program {
 
   /** Waits for the exit with `code`, and returns the rest of the output. */
   async finish(code = 0): Promise<string> {
-    const lines = [];
-    for await (const line of this.#lines) lines.push(line);
+    const lines = await Array.fromAsync(this.#lines);
     await this.#closed;
     assert.equal(this.child.exitCode, code, lines.join("\n") + this.stderr);
     return lines.join("\n");
