@@ -108,6 +108,7 @@ pub mod transport {
 
 pub mod types {
     pub use crate::types::access_token::{AccessTokenHash, AccessTokenHashError};
+    pub use crate::types::escape::escape_unprintable;
     pub use crate::types::lifetime::Lifetime;
     pub use crate::types::pattern::{LockPattern, LockPatterns, PatternError};
     pub use crate::types::record::Record;

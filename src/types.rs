@@ -5,6 +5,7 @@
 
 pub(crate) mod access_token;
 mod client;
+pub(crate) mod escape;
 pub(crate) mod lifetime;
 mod member;
 pub(crate) mod pattern;

@@ -6,7 +6,9 @@
 
 use std::fmt::{self, Write as _};
 
-/// What [`str::escape_debug`] escapes though it is harmless.
+use lockservice::internals::types::escape_unprintable;
+
+/// What [`escape_unprintable`] escapes though it is harmless.
 const HARMLESS: [char; 3] = ['"', '\'', '\\'];
 
 /// Shows `text` on one line, with each character that cannot be printed written as an escape: `\n`,
@@ -37,12 +39,12 @@ impl fmt::Display for Escaped<'_> {
         let mut rest = self.0;
         while let Some(at) = rest.find(HARMLESS) {
             let (before, from) = rest.split_at(at);
-            write!(f, "{}", before.escape_debug())?;
+            write!(f, "{}", escape_unprintable(before))?;
             let mut chars = from.chars();
             chars.next().map_or(Ok(()), |char| f.write_char(char))?;
             rest = chars.as_str();
         }
-        write!(f, "{}", rest.escape_debug())
+        write!(f, "{}", escape_unprintable(rest))
     }
 }
 
@@ -63,6 +65,7 @@ mod tests {
             ("a\u{2028}b", r"a\u{2028}b"),
             ("a\u{200b}b\u{feff}", r"a\u{200b}b\u{feff}"),
             ("\u{e0041}", r"\u{e0041}"),
+            ("a\u{200c}\u{e0041}", r"a\u{200c}\u{e0041}"),
         ] {
             assert_eq!(escaped(text).to_string(), shown);
         }
@@ -76,7 +79,8 @@ mod tests {
             r"C:\jobs\new",
             "straße, 日本語, قفل",
             "e\u{301}",
-            "🔒",
+            "हिन्दी, ที่นี่",
+            "🔒, ❤\u{fe0f}, 1\u{fe0f}\u{20e3}",
             "",
         ] {
             assert_eq!(escaped(text).to_string(), text);

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::escape::escape_unprintable;
 use super::text::text_type;
 
 /// The name of a session, for people: 1 to 256 bytes of UTF-8, with any characters.
@@ -58,7 +59,7 @@ text_type!(SessionName, SessionNameError);
 /// Escapes unprintable characters, because another client chose the name.
 impl fmt::Display for SessionName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&self.0.escape_debug().to_string())
+        f.pad(&escape_unprintable(&self.0).to_string())
     }
 }
 
@@ -184,6 +185,13 @@ mod tests {
         assert_eq!(refused, Err(SessionNameError::TooLong { bytes: 257 }));
         let bytes = postcard::to_vec(&long).expect("a string encodes");
         assert!(postcard::from_bytes::<SessionName>(&bytes).is_err());
+    }
+
+    #[test]
+    fn a_session_name_is_shown_with_its_combining_marks_and_without_control_characters() {
+        let shown = |name| SessionName::new(name).expect("a name").to_string();
+        assert_eq!(shown("हिन्दी ที่นี่ e\u{301}"), "हिन्दी ที่นี่ e\u{301}");
+        assert_eq!(shown("\u{301}a\n\u{202e}"), r"\u{301}a\n\u{202e}");
     }
 
     #[test]
