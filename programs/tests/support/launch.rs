@@ -93,7 +93,7 @@ impl Launch {
 }
 
 /// Returns the directory of this build's `lockd` and `lockc`. Cargo tells it to the tests that it
-/// runs. For a test that is started in another way, the programs are one directory above it.
+/// runs. For a test that is started in another way, the programs are in a directory above it.
 #[expect(
     clippy::disallowed_methods,
     reason = "only the tests' own package has it at compile time"
@@ -103,7 +103,8 @@ pub fn programs() -> PathBuf {
         return Path::new(&lockd).with_file_name("");
     }
     let test = env::current_exe().expect("it runs");
-    test.ancestors().nth(2).expect("it is in `deps`").to_owned()
+    let found = test.ancestors().find(|it| it.join("lockd").is_file());
+    found.expect("`lockd` is built").to_owned()
 }
 
 /// Runs a command without blocking the runtime, and fails with its output unless it succeeds.
