@@ -2,10 +2,14 @@
 
 import assert from "node:assert/strict";
 import type { LookupAddress } from "node:dns";
+import { once } from "node:events";
+import { createServer } from "node:http";
+import * as net from "node:net";
 import { test } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
 
 import { Host } from "../src/worker/host";
+import { Server } from "../src/worker/server";
 import { PATIENCE, Program } from "./support/programs.mjs";
 import { ENGINES, freeAddresses, Servers } from "./support/servers.mjs";
 
@@ -46,6 +50,34 @@ test("dials share a late look-up and go on without it, but its result counts", a
   lookups.shift()?.resolve(NEW);
   await nextTurn();
   assert.equal(await host.addresses(), NEW);
+});
+
+test("a dial leaves a silent address, whatever Node's default", { timeout: 60_000 }, async (t) => {
+  const usual = net.getDefaultAutoSelectFamilyAttemptTimeout();
+  net.setDefaultAutoSelectFamilyAttemptTimeout(600_000);
+  t.after(() => {
+    net.setDefaultAutoSelectFamilyAttemptTimeout(usual);
+  });
+  const live = createServer((_, response) => response.end(`{"session":"s"}`));
+  await once(live.listen(0, "127.0.0.1"), "listening");
+  t.after(() => {
+    live.close().closeAllConnections();
+  });
+  const { port } = live.address() as net.AddressInfo;
+  // A listener that accepts nothing ignores dials once its queue is full.
+  const source = `require("net").createServer().listen(${port}, "127.0.0.2", 1, () => {
+      console.log("listening");
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0);
+    });`;
+  assert.equal(await new Program(t, process.execPath, ["-e", source], {}).line(), "listening");
+  const queued = [1, 2].map(() => net.connect(port, "127.0.0.2").on("error", () => undefined));
+  await Promise.all(queued.map((it) => once(it.unref(), "connect")));
+
+  const host = new Host("a", () => Promise.resolve([...NEW, ...OLD]));
+  const credentials = { token: () => undefined, tls: () => assert.fail("it needs no TLS") };
+  const server = new Server(`http://a:${port}`, credentials, () => host, true);
+  const { body } = server.send({ method: "GET", path: "/", expects: ["session"] }, "none");
+  assert.deepEqual(await body, { session: "s" });
 });
 
 test("Deno does its own look-ups only if its permissions name hosts", (t) => {

@@ -70,6 +70,12 @@ export class NotReadyError extends Error {}
  */
 const LONGEST_REFUSAL_MS = 2000;
 
+/**
+ * How long a dial waits for one of several addresses of a name. With Node's default of 500 ms, a
+ * silent first address costs a holder with a lease of up to 6 s its lock.
+ */
+const NEXT_ADDRESS_MS = 250;
+
 export class Server {
   readonly url: string;
   /** Whether the client has no other URL, so that only a new connection reaches another server. */
@@ -187,10 +193,10 @@ export class Server {
     if (typeof this.#target === "string") return connect(this.#target);
     const { protocol, port } = this.#base;
     const { name: host, lookup } = this.#target;
-    if (protocol === "http:") return connect({ host, lookup, port: Number(port || 80) });
+    const options = { host, lookup, autoSelectFamilyAttemptTimeout: NEXT_ADDRESS_MS };
+    if (protocol === "http:") return connect({ ...options, port: Number(port || 80) });
     return connectTls({
-      host,
-      lookup,
+      ...options,
       port: Number(port || 443),
       ...(isIP(host) === 0 && { servername: host }),
       secureContext: this.#credentials.tls(),
