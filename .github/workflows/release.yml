@@ -27,6 +27,9 @@ jobs:
         with:
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v3
+      - uses: actions/setup-node@v7
+        with:
+          node-version: 26
       - run: rustup toolchain install
       - run: sudo git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - run: >-

@@ -83,7 +83,7 @@ pub(crate) fn malformed(error: DeserializerError<UnexpectedEnd, Infallible>) -> 
     match error {
         DeserializerError::Decode(DecodeError::Pop(_)) => invalid("the data ends too early"),
         DeserializerError::TrailingBytes => invalid("bytes after the end of the message"),
-        other => invalid(format!("the data has an invalid value: {other}")),
+        _ => invalid("the data has an invalid value"),
     }
 }
 

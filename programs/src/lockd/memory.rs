@@ -51,7 +51,10 @@ impl MaxMemory {
 
 /// Parses the value of `--max-history`.
 pub(super) fn max_history(text: &str) -> Result<u64, &'static str> {
-    let size = text.trim().parse::<ByteSize>().ok();
+    let text = text.trim();
+    // `ByteSize` reads `0.5` as bytes, but its unit was forgotten.
+    let is_bare_fraction = text.contains('.') && !text.ends_with(char::is_alphabetic);
+    let size = text.parse::<ByteSize>().ok().filter(|_| !is_bare_fraction);
     let size = size.filter(|size| *size <= ByteSize::gib(1));
     Ok(size
         .ok_or("expected a size from 0 to 1GiB, such as 64MiB")?
@@ -93,6 +96,13 @@ mod tests {
             assert_eq!(max_memory(text), Err(MaxMemoryError::Malformed), "{text}");
         }
         assert_eq!(max_memory("23MiB"), Err(MaxMemoryError::TooLittle));
+    }
+
+    #[test]
+    fn a_fraction_needs_a_unit() {
+        assert_eq!(max_history("0.5GiB"), Ok(1 << 29));
+        assert_eq!(max_history("0"), Ok(0));
+        assert!(max_history("0.5").is_err());
     }
 
     #[test]

@@ -4,6 +4,7 @@ use std::fmt;
 
 use crate::machine::{Command, Machine};
 use crate::service::{QueueEntryInfo, Request, Resource};
+use crate::types::escape::escape_unprintable;
 use crate::types::{ClientAddress, ClientPrefix, LockName, SessionId, SessionName, Token};
 
 /// The owner of a session.
@@ -57,7 +58,7 @@ impl fmt::Display for SessionOwner {
 }
 
 fn from(f: &mut fmt::Formatter<'_>, address: &ClientAddress) -> fmt::Result {
-    write!(f, " from {}", address.as_str().escape_debug())
+    write!(f, " from {}", escape_unprintable(address.as_str()))
 }
 
 /// Counts the sessions that some commands expire, for one event.
