@@ -84,7 +84,7 @@ impl FileGate {
     /// Waits for other writers, and then runs `write` if `token` is not below the highest seen.
     ///
     /// Returns the result of `write`. To return an error that is not an I/O error, wrap it with
-    /// [`io::Error::other`]. Do not use the same gate inside `write`: it would wait for itself for
+    /// `io::Error::other`. Do not use the same gate inside `write`: it would wait for itself for
     /// ever.
     ///
     /// # Errors
