@@ -79,6 +79,7 @@ fn decode_whole<T: DeserializeOwned>(frame: &[u8]) -> io::Result<T> {
 }
 
 /// Says why bytes cannot be decoded. postcard's own messages are only the names of its variants.
+#[expect(clippy::needless_pass_by_value, reason = "it is passed to `map_err`")]
 pub(crate) fn malformed(error: DeserializerError<UnexpectedEnd, Infallible>) -> io::Error {
     match error {
         DeserializerError::Decode(DecodeError::Pop(_)) => invalid("the data ends too early"),
