@@ -24,6 +24,12 @@ export interface Timing {
   renewalInterval: number;
   /** How long a server may be silent before the next one is asked too. */
   hedgeDelay: number;
+  /**
+   * How long a dial waits for one of several addresses of a name. With Node's default of 500 ms, a
+   * silent first address costs a short lease its lock. Other leases keep that default, because a
+   * dial gives up an address whose round trip is longer than this.
+   */
+  addressWait: number | undefined;
   /** The `wait` of a blocking read. A hung server is noticed only after it. */
   observeWait: number;
 }
@@ -37,6 +43,7 @@ export function timing(lease: number, timeout: number, isTimeoutSet = false): Ti
     safeFor: (lease * 15) / 16,
     renewalInterval: Math.min(lease / 4, MAX_RENEWAL_INTERVAL_MS),
     hedgeDelay: Math.min(lease / 10, timeout / 4, 1000),
+    addressWait: lease < 8000 ? 250 : undefined,
     observeWait: 5000,
   };
 }

@@ -8,6 +8,7 @@ import * as net from "node:net";
 import { test } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
 
+import { timing } from "../src/timing";
 import { Host } from "../src/worker/host";
 import { Server } from "../src/worker/server";
 import { PATIENCE, Program } from "./support/programs.mjs";
@@ -52,7 +53,7 @@ test("dials share a late look-up and go on without it, but its result counts", a
   assert.equal(await host.addresses(), NEW);
 });
 
-test("a dial leaves a silent address, whatever Node's default", { timeout: 60_000 }, async (t) => {
+test("with a short lease, a dial leaves a silent address soon", { timeout: 60_000 }, async (t) => {
   const usual = net.getDefaultAutoSelectFamilyAttemptTimeout();
   net.setDefaultAutoSelectFamilyAttemptTimeout(600_000);
   t.after(() => {
@@ -75,9 +76,14 @@ test("a dial leaves a silent address, whatever Node's default", { timeout: 60_00
 
   const host = new Host("a", () => Promise.resolve([...NEW, ...OLD]));
   const credentials = { token: () => undefined, tls: () => assert.fail("it needs no TLS") };
-  const server = new Server(`http://a:${port}`, credentials, () => host, true);
+  const { addressWait } = timing(6000, 5000);
+  const server = new Server(`http://a:${port}`, credentials, () => host, true, addressWait);
   const { body } = server.send({ method: "GET", path: "/", expects: ["session"] }, "none");
   assert.deepEqual(await body, { session: "s" });
+});
+
+test("with a longer lease, a dial waits for a distant address as long as Node says", () => {
+  for (const lease of [8000, 10_000]) assert.equal(timing(lease, 5000).addressWait, undefined);
 });
 
 test("Deno does its own look-ups only if its permissions name hosts", (t) => {

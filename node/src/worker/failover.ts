@@ -92,7 +92,9 @@ export class Servers {
       other: new HedgeBudget(timing.hedgeDelay),
     };
     const hostOf = hostCache();
-    this.#all = urls.map((url) => new Server(url, credentials, hostOf, urls.length === 1));
+    this.#all = urls.map(
+      (url) => new Server(url, credentials, hostOf, urls.length === 1, timing.addressWait),
+    );
   }
 
   /** Rejects with a `LockError`. That is `unavailable` at the deadline, or if the signal aborts. */

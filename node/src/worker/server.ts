@@ -70,12 +70,6 @@ export class NotReadyError extends Error {}
  */
 const LONGEST_REFUSAL_MS = 2000;
 
-/**
- * How long a dial waits for one of several addresses of a name. With Node's default of 500 ms, a
- * silent first address costs a holder with a lease of up to 6 s its lock.
- */
-const NEXT_ADDRESS_MS = 250;
-
 export class Server {
   readonly url: string;
   /** Whether the client has no other URL, so that only a new connection reaches another server. */
@@ -84,6 +78,7 @@ export class Server {
   readonly #target: Host | string;
   readonly #base: URL;
   readonly #credentials: Credentials;
+  readonly #addressWait: number | undefined;
   readonly #connections = new Set<Connection>();
   /** The latest is used first, as a load balancer may have tied older ones to a hung server. */
   #idle: Connection[] = [];
@@ -95,6 +90,7 @@ export class Server {
     credentials: Credentials,
     hostOf: (name: string) => Host,
     isOnlyUrl: boolean,
+    addressWait?: number,
   ) {
     this.url = url;
     this.#isOnlyUrl = isOnlyUrl;
@@ -102,6 +98,7 @@ export class Server {
     this.#base = new URL(socketPath === undefined ? url : "http://localhost");
     this.#target = socketPath ?? hostOf(this.#base.hostname.replace(/^\[|]$/g, ""));
     this.#credentials = credentials;
+    this.#addressWait = addressWait;
   }
 
   get connections(): number {
@@ -193,7 +190,7 @@ export class Server {
     if (typeof this.#target === "string") return connect(this.#target);
     const { protocol, port } = this.#base;
     const { name: host, lookup } = this.#target;
-    const options = { host, lookup, autoSelectFamilyAttemptTimeout: NEXT_ADDRESS_MS };
+    const options = { host, lookup, autoSelectFamilyAttemptTimeout: this.#addressWait };
     if (protocol === "http:") return connect({ ...options, port: Number(port || 80) });
     return connectTls({
       ...options,
