@@ -22,7 +22,7 @@ use crate::clerk::error::AttemptError;
 use crate::clerk::events;
 use crate::config::{ATTEMPT_TIMEOUT, REDIAL_DELAY_MAX, REDIAL_DELAY_MIN};
 use crate::poison::locked;
-use crate::service::RoleName;
+use crate::service::{RoleName, ServerStatus};
 
 /// The time between two checks, so that impatient calls cause no more probes than one that waits.
 const CHECK_INTERVAL: Duration = Duration::from_millis(1_500);
@@ -132,7 +132,9 @@ impl ServerList {
             Err(_) => return Health::Rejected,
         };
         let status = self.read_status_on(&live, server).await;
-        let ready = status.filter(|it| it.role != RoleName::Starting && !it.cut_off);
+        // A pair's server that is cut off or was paused keeps its role, although it may be replaced.
+        let is_stale = |it: &ServerStatus| it.unconfirmed && it.member.is_none();
+        let ready = status.filter(|it| it.role != RoleName::Starting && !is_stale(it));
         let Some(status) = ready else {
             self.redial_if_stuck(server);
             return Health::Unavailable;

@@ -203,8 +203,8 @@ impl Fake {
         status.leader = status.servers.first().cloned();
     }
 
-    pub(super) fn report_cut_off(&self) {
-        self.script().status.cut_off = true;
+    pub(super) fn report_unconfirmed(&self) {
+        self.script().status.unconfirmed = true;
     }
 
     pub(super) fn status_requests(&self) -> usize {

@@ -72,11 +72,11 @@ async fn the_search_ends_if_a_server_rejects_the_clerk() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_search_leaves_a_primary_that_is_cut_off() {
+async fn the_search_leaves_a_primary_that_is_cut_off_or_was_paused() {
     let pair = Pair::up().await;
     let clerk = pair.clerk().await;
     pair.a.on_every_call(Reply::Never);
-    pair.a.report_cut_off();
+    pair.a.report_unconfirmed();
     give_up_a_call(&clerk).await;
     sleep(HEDGE_DELAY).await;
     assert_eq!(timeout(LIMIT, clerk.lock("x")).await, Ok(Ok(true)));

@@ -29,6 +29,7 @@ pub(super) struct Reporter {
     /// Exists while the server is a primary without a backup.
     alone: Option<Episode>,
     was_cut_off: bool,
+    was_stranded: bool,
 }
 
 impl Reporter {
@@ -41,13 +42,17 @@ impl Reporter {
             was_refused: false,
             alone: None,
             was_cut_off: false,
+            was_stranded: false,
         }
     }
 
     /// Logs an event, and notes whether it leaves the server alone.
     pub(super) fn report(&mut self, event: &Event, peer: &Peer) {
         report(event, peer);
+        // A change of role is logged by itself, and is no confirmation.
+        self.was_stranded &= role_change(event).is_none();
         match event {
+            Event::Stranded => self.was_stranded = true,
             Event::FormedStandalone { .. }
             | Event::TookOver { .. }
             | Event::WentStandalone { .. } => {
@@ -83,6 +88,14 @@ impl Reporter {
             tracing::info!("this server is no longer cut off");
         }
         self.was_cut_off = is_cut_off;
+    }
+
+    /// Logs the end of the outage that [`Event::Stranded`] has reported.
+    pub(super) fn tell_confirmation(&mut self, is_stranded: bool) {
+        if self.was_stranded && !is_stranded {
+            tracing::info!("the peer has answered: this server has kept its state, and serves");
+            self.was_stranded = false;
+        }
     }
 
     /// Notes the result of a probe; `None` if the peer was silent.
@@ -165,6 +178,7 @@ fn report(event: &Event, peer: &Peer) {
         | Event::PeerDropped { .. } => tracing::error!("{event}"),
         Event::SteppedDown { .. }
         | Event::Unconfirmed { .. }
+        | Event::Stranded
         | Event::CutOff
         | Event::RetiredAlone { .. }
         | Event::RetiredCutOff { .. }

@@ -83,7 +83,8 @@ impl<T> Core<T> {
 
     /// Probes again instead of failing over.
     pub(super) fn repeat_inconclusive_probe(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
-        let [.., is_connected] = self.connectivity.answered;
+        let [.., is_answered] = self.connectivity.answered;
+        let is_connected = is_answered || !self.settings.has_isolation_address;
         if !is_connected && !self.connectivity.is_cut_off {
             self.connectivity.is_cut_off = true;
             effects.push(Effect::Event(Event::CutOff));

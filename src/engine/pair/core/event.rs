@@ -137,6 +137,8 @@ pub(crate) enum Event {
         /// How late its clock tick was.
         late: Duration,
     },
+    /// This server is unconfirmed and its peer is silent, so it keeps its state and serves nobody.
+    Stranded,
     /// Neither the peer nor an isolation address answers, so this server does not fail over.
     CutOff,
     /// This server cannot pair with the server at the peer's address. Reported once.
@@ -305,6 +307,11 @@ impl fmt::Display for Event {
                 f,
                 "this server was not running for {late:?}: it is unconfirmed until its peer has \
                  answered"
+            ),
+            Self::Stranded => f.write_str(
+                "this server was paused, and its peer does not answer: it keeps its state, and \
+                 serves no client until the peer answers. If the peer hangs, resume it, because \
+                 killing it loses both copies of the state",
             ),
             Self::CutOff => f.write_str(
                 "this server is cut off: neither its peer nor an isolation address answers, so it \
