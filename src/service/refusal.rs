@@ -9,11 +9,11 @@ use crate::types::NameError;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// The server has not met its peer yet, has no role, or may be cut off. This attempt was not
-    /// executed; an earlier one may have been.
+    /// The server has not met its peer yet, has no role, has just started empty, or may be cut off.
+    /// This attempt was not executed; an earlier one may have been.
     #[error(
-        "the server is not ready: it has no leader, waits for its peer, may be cut off, or is \
-         stopping (its log says more)"
+        "the server is not ready: it has no leader, waits for its peer, has just started, may be \
+         cut off, or is stopping (its log says more)"
     )]
     NotReady,
     /// The server lost its role before it could answer. The call may have been executed.
@@ -90,7 +90,8 @@ pub enum Resource {
     Broken,
     /// Memory for locks and clients.
     Memory,
-    /// What all clients of one identity may use together, by the access policy.
+    /// What all clients of one identity may use together, by the access policy; or the locks of one
+    /// session.
     Quota(Quota),
     /// Connections of clients. No refusal carries this: a clerk concludes it from rejected dials.
     Connections,

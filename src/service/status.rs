@@ -184,6 +184,10 @@ pub struct ServerStatus {
     /// The time by its wall clock, since 1970.
     #[serde(default)]
     pub clock: Option<Duration>,
+    /// For how long it still opens no session, because its pair has started empty, and holders from
+    /// before may still work.
+    #[serde(default)]
+    pub opens_in: Option<Duration>,
     /// When this process asked for the status, and when it had it.
     #[serde(skip)]
     pub(crate) exchange: Option<(Instant, Instant)>,
@@ -278,6 +282,7 @@ impl ServerStatus {
             isolation_addresses: Vec::new(),
             data_fault: None,
             clock: None,
+            opens_in: None,
             exchange: None,
         }
     }

@@ -102,6 +102,9 @@ struct Known {
     /// Whether neither its peer nor an isolation address answers it.
     #[serde(skip_serializing_if = "Not::not")]
     cut_off: bool,
+    /// For how long it still opens no session, after its pair has started empty.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    opens_in_seconds: Option<f64>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     isolation_addresses: Vec<IsolationAddressStatus>,
     /// Whether it was asked to stop.
@@ -438,6 +441,7 @@ impl Known {
             in_sync: status.in_sync,
             unconfirmed: status.unconfirmed,
             cut_off: status.cut_off,
+            opens_in_seconds: status.opens_in.map(|it| it.as_secs_f64()),
             isolation_addresses: status.isolation_addresses.clone(),
             stopping: status.stopping,
             data_fault: status.data_fault.clone(),

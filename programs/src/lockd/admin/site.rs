@@ -114,7 +114,10 @@ impl Site {
 
 /// Whether a server should get new clients.
 fn is_ready(status: &ServerStatus) -> bool {
-    status.role != RoleName::Starting && !status.unconfirmed && !status.stopping
+    status.role != RoleName::Starting
+        && !status.unconfirmed
+        && !status.stopping
+        && status.opens_in.is_none()
 }
 
 fn state(status: &ServerStatus) -> String {
@@ -124,6 +127,8 @@ fn state(status: &ServerStatus) -> String {
         ", cut off: neither its peer nor an isolation address answers"
     } else if status.unconfirmed {
         ", unconfirmed: the other servers must answer it first"
+    } else if status.opens_in.is_some() {
+        ", started empty: it opens no session until any holder from before has stopped"
     } else {
         ""
     };
@@ -145,6 +150,10 @@ mod tests {
         status.role = RoleName::Primary;
         assert!(is_ready(&status), "in sync or not");
         assert_eq!(state(&status), "primary");
+        status.opens_in = Some(Duration::from_secs(1));
+        assert!(!is_ready(&status));
+        assert!(state(&status).starts_with("primary, started empty"));
+        status.opens_in = None;
         status.unconfirmed = true;
         assert!(!is_ready(&status));
         assert!(state(&status).starts_with("primary, unconfirmed"));

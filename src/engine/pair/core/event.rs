@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use super::opening::OPENING_WAIT;
 use crate::config::SMALL_SEGMENT_BYTES;
 use crate::engine::leader::LeaderEvent;
 use crate::engine::pair::protocol::Dropped;
@@ -81,6 +82,8 @@ pub(crate) enum Event {
     Formed { view: View },
     /// This server was started with `--alone`, and no peer answered.
     FormedStandalone { view: View },
+    /// This server has an empty state, and opens no session until old holders have stopped.
+    AwaitsOldHolders,
     /// This server became backup of the view.
     BecameBackup { view: View, op: OpNumber },
     /// A backup became a standalone primary.
@@ -236,6 +239,11 @@ impl fmt::Display for Event {
                 f,
                 "primary of view {view}, standalone, as --alone allows: no peer answered, the lock \
                  table is empty"
+            ),
+            Self::AwaitsOldHolders => write!(
+                f,
+                "the pair has started empty, and opens no session for {OPENING_WAIT:?}, so that \
+                 any holder from before can notice and stop"
             ),
             Self::BecameBackup { view, op } => write!(f, "backup of view {view} at op {op}"),
             Self::TookOver { view, op, cause } => {
