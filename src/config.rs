@@ -7,6 +7,7 @@
 #[cfg(feature = "server")]
 mod server;
 
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 #[cfg(feature = "server")]
@@ -49,6 +50,10 @@ pub const SMALL_SEGMENT_BYTES: u32 = 500;
 /// How far a session's calls may be ahead of its first incomplete call. This limits the results
 /// that a session keeps.
 pub const CALL_WINDOW: u64 = 4_096;
+
+/// The maximum number of locks that one session holds and waits for. 100,000: one command ends a
+/// session, and with the longest names it must still take less than a peer timeout.
+pub const MAX_SESSION_ENTRIES: NonZeroU32 = NonZeroU32::new(100_000).expect("it is not zero");
 
 /// The maximum number of broken locks that a session has not released; further breaks are refused.
 /// A live client releases a broken lock as soon as it is notified.

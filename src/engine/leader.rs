@@ -10,6 +10,9 @@
 //! `Leader::expired` returns a command that closes each expired session. Until that command is
 //! applied, nothing renews the session, and its polls wait.
 //!
+//! No step may take long, because a slow leader is taken for dead, and its successor repeats the
+//! step. So expiries, the ends of large sessions and a new leader's retention timers come in steps.
+//!
 //! The leader's state is not replicated. A new leader counts every session as renewed, and resumes
 //! each retention from its last replicated time. So a failover never ends a lease or a retention
 //! early.
@@ -33,6 +36,7 @@ mod reads;
 mod record_reserve;
 mod reported;
 mod retentions;
+mod session_ends;
 mod sessions;
 #[cfg(test)]
 mod tests;
@@ -55,6 +59,7 @@ pub(crate) use self::reads::poll_answer;
 use self::reported::ReportedGrants;
 use self::retentions::Retentions;
 pub(crate) use self::retentions::grant;
+use self::session_ends::SessionEnds;
 use self::sessions::current_lease;
 #[cfg(test)]
 pub(crate) use self::tests::Moments;
@@ -72,6 +77,7 @@ pub(crate) struct Leader<T> {
     leases: Leases,
     /// The timers after which the gateway's silent waiters count as dead: see `abandoned.rs`.
     waits: Leases,
+    session_ends: SessionEnds,
     in_flight: CallsInFlight,
     reported: ReportedGrants,
     retentions: Retentions,
@@ -117,6 +123,7 @@ impl<T> Leader<T> {
             last_seen: LastSeen::new(others.into_iter(), now, session_time_to_live),
             leases,
             waits: Leases::default(),
+            session_ends: SessionEnds::default(),
             in_flight: CallsInFlight::default(),
             reported: ReportedGrants::new(machine),
             retentions: Retentions::new(machine, now),
@@ -242,12 +249,13 @@ impl<T> Leader<T> {
         self.retentions.assert_invariants();
         self.polls.assert_invariants();
         let mut commands = self.retentions.take_due(now, machine);
+        commands.extend(self.session_ends.take_due(now, machine));
         let mut silent = self.last_seen.take_silent(now);
-        silent.extend(self.leases.take_expired(now));
-        commands.extend(silent.iter().filter_map(|session| {
-            let seen = machine.session(*session)?.next_seq;
-            let session = *session;
-            Some(Command::Expire { session, seen })
+        silent.extend(self.leases.take_expired(now, |_| 1));
+        commands.extend(silent.into_iter().filter_map(|session| {
+            let seen = machine.session(session)?.next_seq;
+            let expire = Command::Expire { session, seen };
+            self.session_ends.admit(now, machine, session, expire)
         }));
         // The releases below must follow the `Expire` commands. A release counts as a call of its
         // session, and `Expire` has no effect if the session has made a call since it was planned.
@@ -357,6 +365,7 @@ impl<T> Leader<T> {
     pub(crate) fn discount_pause(&mut self, pause: Duration) {
         self.leases.extend_all(pause);
         self.waits.extend_all(pause);
+        self.session_ends.discount_pause(pause);
     }
 
     /// Counts every lease as renewed, because no renewal could be confirmed here until now.
@@ -390,7 +399,8 @@ impl<T> Leader<T> {
         let broken = self.unacknowledged.map(|(since, _)| since);
         let leases = self.leases.next_due();
         let waits = self.waits.next_due();
-        let due = [leases, waits, self.retentions.next_due(), broken];
+        let ends = self.session_ends.next_due();
+        let due = [leases, waits, ends, self.retentions.next_due(), broken];
         due.into_iter().flatten().fold(sweep, Now::min)
     }
 

@@ -11,6 +11,7 @@ use indexmap::IndexMap;
 #[cfg(test)]
 use super::Moments;
 use super::Now;
+use super::leases::{EXPIRIES_IN_STEP, EXPIRY_PAUSE};
 use crate::types::SessionId;
 
 /// The sessions that this leader knows, with the time when each was last seen.
@@ -61,7 +62,8 @@ impl LastSeen {
         self.next_sweep
     }
 
-    /// Removes the sessions that were not seen for their time to live, if a sweep is due.
+    /// Removes the sessions that were not seen for their time to live, if a sweep is due. If they
+    /// are too many for one step, the next sweep follows soon.
     pub(super) fn take_silent(&mut self, now: Now) -> Vec<SessionId> {
         if now < self.next_sweep {
             return Vec::new();
@@ -72,7 +74,11 @@ impl LastSeen {
             .sessions
             .iter()
             .filter(|(_, last_seen)| is_silent(last_seen));
-        let silent: Vec<_> = silent.map(|(session, _)| *session).collect();
+        let silent = silent.map(|(session, _)| *session);
+        let silent: Vec<_> = silent.take(EXPIRIES_IN_STEP).collect();
+        if silent.len() == EXPIRIES_IN_STEP {
+            self.next_sweep = now.after(EXPIRY_PAUSE);
+        }
         for session in &silent {
             self.forget(*session);
         }
@@ -90,6 +96,16 @@ impl LastSeen {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn many_silent_sessions_end_in_steps() {
+        let ttl = Duration::from_secs(8);
+        let sessions = (0..=EXPIRIES_IN_STEP as u64).map(SessionId);
+        let mut last_seen = LastSeen::new(sessions, Now::default(), ttl);
+        assert_eq!(last_seen.take_silent(Now(ttl)).len(), EXPIRIES_IN_STEP);
+        assert_eq!(last_seen.next_sweep(), Now(ttl + EXPIRY_PAUSE));
+        assert_eq!(last_seen.take_silent(Now(ttl + EXPIRY_PAUSE)).len(), 1);
+    }
 
     #[test]
     fn a_time_to_live_has_eight_sweeps() {

@@ -7,7 +7,6 @@
 //! pause.
 
 use std::collections::BTreeMap;
-use std::iter::from_fn;
 use std::mem;
 use std::time::Duration;
 
@@ -118,16 +117,23 @@ impl Leases {
         Some(self.deadlines.next()?.max(self.paused_until))
     }
 
-    /// Removes the sessions whose leases have ended, as many as one step allows.
-    pub(super) fn take_expired(&mut self, now: Now) -> Vec<SessionId> {
-        if now < self.paused_until {
-            return Vec::new();
-        }
-        let over: Vec<_> = from_fn(|| self.pop_over(now))
-            .take(EXPIRIES_IN_STEP)
-            .collect();
-        if over.len() == EXPIRIES_IN_STEP {
-            self.paused_until = now.after(EXPIRY_PAUSE);
+    /// Removes the sessions whose leases have ended, as many as one step allows. `commands` tells
+    /// how many commands the end of a lease causes.
+    pub(super) fn take_expired(
+        &mut self,
+        now: Now,
+        commands: impl Fn(SessionId) -> usize,
+    ) -> Vec<SessionId> {
+        let mut over = Vec::new();
+        let mut total = 0;
+        while self.paused_until <= now
+            && let Some(session) = self.pop_over(now)
+        {
+            over.push(session);
+            total += commands(session);
+            if total >= EXPIRIES_IN_STEP {
+                self.paused_until = now.after(EXPIRY_PAUSE);
+            }
         }
         over
     }
@@ -214,11 +220,20 @@ mod tests {
         for session in 0..=EXPIRIES_IN_STEP as u64 {
             leases.begin(SessionId(session), LEASE, at(0));
         }
-        assert_eq!(leases.take_expired(at(10)).len(), EXPIRIES_IN_STEP);
-        assert_eq!(leases.take_expired(at(10)), []);
+        assert_eq!(leases.take_expired(at(10), |_| 1).len(), EXPIRIES_IN_STEP);
+        assert_eq!(leases.take_expired(at(10), |_| 1), []);
         let next = at(10).after(EXPIRY_PAUSE);
         assert_eq!(leases.next_due(), Some(next));
-        assert_eq!(leases.take_expired(next).len(), 1);
+        assert_eq!(leases.take_expired(next, |_| 1).len(), 1);
+    }
+
+    #[test]
+    fn a_step_is_limited_by_the_commands_that_its_leases_cause() {
+        let mut leases = Leases::default();
+        for session in 0..4 {
+            leases.begin(SessionId(session), LEASE, at(0));
+        }
+        assert_eq!(leases.take_expired(at(10), |_| 100).len(), 3);
     }
 
     #[test]

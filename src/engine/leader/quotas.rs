@@ -1,4 +1,5 @@
-//! Quotas: the leader refuses a command that would exceed the quota of the client's identity.
+//! Quotas: the leader refuses a command that would exceed the quota of the client's identity, or
+//! the limit of its session.
 //!
 //! As with [`Limits`](crate::config::Limits), the leader decides when it plans the command. The
 //! machine counts each identity's usage, so a new leader continues with the same numbers.
@@ -6,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
-use crate::config::Quotas;
+use crate::config::{MAX_SESSION_ENTRIES, Quotas};
 use crate::machine::{Command, Machine};
 use crate::service::{Quota, Verb};
 use crate::types::IdentityHash;
@@ -86,4 +87,18 @@ impl QuotaTable {
             | Command::RaiseTokens { .. } => None,
         }
     }
+}
+
+/// Returns the limit of a session's queue entries, if a command would exceed it. `is_record` is as
+/// for [`QuotaTable::exceeded`].
+pub(super) fn exceeded_by_session(
+    machine: &Machine,
+    command: &Command,
+    is_record: impl FnOnce() -> bool,
+) -> Option<Quota> {
+    let (Command::Acquire { id, .. } | Command::AcquireWith { id, .. }) = command else {
+        return None;
+    };
+    let is_full = machine.queue_entries_of(id.session) >= MAX_SESSION_ENTRIES.get() as usize;
+    (is_full && !is_record()).then_some(Quota::Locks(MAX_SESSION_ENTRIES))
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::polls::PollRequest;
 use super::watches::Watched;
-use super::{Leader, Now, Plan, PlanContext};
+use super::{Leader, Plan, PlanContext};
 use crate::config::MAX_NOTIFICATIONS;
 use crate::machine::Machine;
 use crate::service::{
@@ -49,8 +49,8 @@ pub(super) fn notifications(
 impl<T> Leader<T> {
     /// Answers with the entries of a lock. The machine knows the remaining time of a
     /// retention only roughly, so the leader's timers replace it.
-    pub(super) fn show(&self, now: Now, mut lock: LockInfo) -> Plan {
-        self.update_remaining_time(now, &mut lock);
+    pub(super) fn show(&self, context: PlanContext<'_>, mut lock: LockInfo) -> Plan {
+        self.update_remaining_time(context, &mut lock);
         Plan::Read(Ok(Answer::Lock(lock.into())))
     }
 
@@ -66,7 +66,7 @@ impl<T> Leader<T> {
         };
         let mut page = context.machine.list(&is_listed, from);
         let locks = page.locks.iter_mut();
-        locks.for_each(|lock| self.update_remaining_time(context.now, lock));
+        locks.for_each(|lock| self.update_remaining_time(context, lock));
         Plan::Read(Ok(Answer::Page(page.into())))
     }
 
@@ -80,21 +80,22 @@ impl<T> Leader<T> {
         // Updates from the journal are shared and describe the past, so they stay as they are.
         for update in updates.page.iter_mut().filter_map(Arc::get_mut) {
             if let EntryState::Owned(entry) = &mut update.state {
-                self.update_retention(context.now, &mut entry.0);
+                self.update_retention(context, &mut entry.0);
             }
         }
         Plan::Read(Ok(Answer::Updates(updates.into())))
     }
 
-    fn update_remaining_time(&self, now: Now, lock: &mut LockInfo) {
+    fn update_remaining_time(&self, context: PlanContext<'_>, lock: &mut LockInfo) {
         for entry in &mut lock.entries {
-            self.update_retention(now, entry);
+            self.update_retention(context, entry);
         }
     }
 
-    fn update_retention(&self, now: Now, entry: &mut QueueEntryInfo) {
+    fn update_retention(&self, context: PlanContext<'_>, entry: &mut QueueEntryInfo) {
         if let (Some(left), Some(token)) = (&mut entry.retained_for, entry.token) {
-            *left = self.retentions.left(token, now).unwrap_or(*left);
+            let timed = self.retentions.left(token, context.machine, context.now);
+            *left = timed.unwrap_or(*left);
         }
     }
 }

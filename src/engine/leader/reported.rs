@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 
 use super::retentions::grant;
 use crate::machine::Machine;
-use crate::service::{CallId, Holding, HoldingState};
-use crate::types::{Seq, SessionId};
+use crate::service::{CallId, Holding, HoldingState, SessionEntry};
+use crate::types::{Seq, SessionId, Token};
 
 /// Which requests may report a grant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,33 +24,34 @@ enum Reporter {
     Any,
 }
 
-/// The grants of each session, by the calls that acquired them.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct ReportedGrants(BTreeMap<SessionId, BTreeMap<Seq, Reporter>>);
+/// The grants that may have been reported.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct ReportedGrants {
+    /// The grants up to this token were made under earlier leaders.
+    inherited: Token,
+    /// The later grants of each session, by the calls that acquired them.
+    sessions: BTreeMap<SessionId, BTreeMap<Seq, Reporter>>,
+}
 
 impl ReportedGrants {
     pub(super) fn new(machine: &Machine) -> Self {
-        let mut reported = Self::default();
-        for (session, info) in machine.sessions() {
-            if info.client.is_stateless() {
-                let all = machine.holdings(session, Seq(0), usize::MAX);
-                reported.note_holdings(session, &all.holdings);
-            }
+        Self {
+            inherited: machine.highest_token(),
+            sessions: BTreeMap::new(),
         }
-        reported
     }
 
     /// Notes that the acquire `id` was applied. Its answer has the token of an immediate grant.
     pub(super) fn note_acquire(&mut self, machine: &Machine, id: &CallId) {
         if grant(machine, id, id.seq).is_some() {
-            let grants = self.0.entry(id.session).or_default();
+            let grants = self.sessions.entry(id.session).or_default();
             grants.entry(id.seq).or_insert(Reporter::Acquirer);
         }
     }
 
     /// Notes that a read has confirmed the grant of the call `acquired`.
     fn note_read(&mut self, session: SessionId, acquired: Seq) {
-        let grants = self.0.entry(session).or_default();
+        let grants = self.sessions.entry(session).or_default();
         grants.insert(acquired, Reporter::Any);
     }
 
@@ -69,7 +70,7 @@ impl ReportedGrants {
     /// Notes that the release `id` was applied. It has had no effect if its number was taken.
     pub(super) fn note_release(&mut self, machine: &Machine, id: &CallId, acquired: Seq) {
         if grant(machine, id, acquired).is_none()
-            && let Some(grants) = self.0.get_mut(&id.session)
+            && let Some(grants) = self.sessions.get_mut(&id.session)
         {
             grants.remove(&acquired);
             if grants.is_empty() {
@@ -79,16 +80,36 @@ impl ReportedGrants {
     }
 
     pub(super) fn forget(&mut self, session: SessionId) {
-        self.0.remove(&session);
+        self.sessions.remove(&session);
     }
 
-    /// Whether no other request can report a grant to the call `acquired`. `is_own` says that this
-    /// request has made that call.
-    pub(super) fn may_decline(&self, session: SessionId, acquired: Seq, is_own: bool) -> bool {
-        match self.0.get(&session).and_then(|it| it.get(&acquired)) {
+    /// Whether no other request can report a grant to `entry`. `is_own` says that this request has
+    /// made its call.
+    pub(super) fn may_decline(
+        &self,
+        session: SessionId,
+        entry: SessionEntry,
+        is_own: bool,
+    ) -> bool {
+        if entry.token.is_some_and(|it| it <= self.inherited) {
+            return false;
+        }
+        let acquired = entry.acquired;
+        match self.sessions.get(&session).and_then(|it| it.get(&acquired)) {
             None => true,
             Some(Reporter::Acquirer) => is_own,
             Some(Reporter::Any) => false,
         }
+    }
+
+    #[cfg(test)]
+    pub(super) fn is_empty(&self) -> bool {
+        self.sessions.is_empty()
+    }
+
+    /// Exploration has no stateless sessions.
+    #[cfg(test)]
+    pub(super) const fn canonicalize(&mut self) {
+        self.inherited = Token(0);
     }
 }

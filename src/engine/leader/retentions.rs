@@ -9,11 +9,16 @@
 //! to an hour, and one that is kept forever has no timer. [`Lifetime`] says how they outlast
 //! a day.
 //!
+//! A new leader serves first, and starts its timers in steps, the shortest retentions first. Each
+//! counts from the start of the leadership, whenever it is started.
+//!
 //! The race: if a command of the old timer followed a `Retain` in the log, it would cut the new
 //! retention short. So a timer proposes nothing while a `Retain` of its lock is in flight. The
 //! timer keeps running, because the `Retain` may be refused.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
+use std::iter::from_fn;
 use std::time::Duration;
 
 #[cfg(test)]
@@ -39,6 +44,10 @@ const LONGEST_RECORD_STEP: Duration = Duration::from_hours(1);
 /// election timeout, or holders could lose their locks.
 const MAX_CHECKPOINTED: usize = 10_000;
 
+/// How many timers a new leader starts in one step. 2,048: a few milliseconds of work, and a
+/// million timers run within seconds.
+pub(super) const TIMERS_IN_STEP: usize = 2_048;
+
 /// The retentions that this leader knows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Retentions {
@@ -50,7 +59,25 @@ pub(super) struct Retentions {
     /// No timer fires before this time. The pause spreads the load after a failover, when all long
     /// retentions come due together.
     paused_until: Now,
+    inherited: Option<Inherited>,
 }
+
+/// The retentions of earlier leaders whose timers are not started yet.
+#[derive(Debug, Clone)]
+struct Inherited {
+    /// When the leadership began.
+    since: Now,
+    /// The shortest first. A heap is built several times as fast as a sorted list.
+    waiting: BinaryHeap<Reverse<(Retention, Token)>>,
+}
+
+impl PartialEq for Inherited {
+    fn eq(&self, other: &Self) -> bool {
+        self.since == other.since && self.waiting.as_slice() == other.waiting.as_slice()
+    }
+}
+
+impl Eq for Inherited {}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct RetentionTimer {
@@ -86,16 +113,33 @@ impl RetentionTimer {
 }
 
 impl Retentions {
-    /// Starts the timers of a new leader. Nothing is served meanwhile, so the trees are built from
-    /// sorted lists, which saves a search for each timer.
+    /// Starts the first timers of a new leader. [`Self::take_due`] starts the others.
     pub(super) fn new(machine: &Machine, now: Now) -> Self {
-        let timer = |(token, _)| Some((token, RetentionTimer::of(token, machine, now)?));
-        let timers: BTreeMap<_, _> = machine.retentions().filter_map(timer).collect();
-        Self {
-            deadlines: timers.iter().map(|(token, it)| (it.due, *token)).collect(),
-            timers,
+        let mut waiting = Vec::with_capacity(usize::try_from(machine.retained()).unwrap_or(0));
+        let retentions = machine.retentions();
+        waiting.extend(retentions.map(|(token, left)| Reverse((left, token))));
+        let mut retentions = Self {
+            inherited: Some(Inherited {
+                since: now,
+                waiting: waiting.into(),
+            }),
             ..Self::default()
+        };
+        retentions.start_inherited(machine);
+        retentions
+    }
+
+    /// Starts one step's inherited timers. A lock that was retained anew has its timer already.
+    fn start_inherited(&mut self, machine: &Machine) {
+        let Some(mut inherited) = self.inherited.take() else {
+            return;
+        };
+        for Reverse((_, token)) in from_fn(|| inherited.waiting.pop()).take(TIMERS_IN_STEP) {
+            if !self.timers.contains_key(&token) {
+                self.begin(token, machine, inherited.since);
+            }
         }
+        self.inherited = Some(inherited).filter(|it| !it.waiting.is_empty());
     }
 
     pub(super) fn assert_invariants(&self) {
@@ -130,8 +174,12 @@ impl Retentions {
     }
 
     /// The remaining time of a retention.
-    pub(super) fn left(&self, token: Token, now: Now) -> Option<Duration> {
-        self.timers.get(&token).map(|timer| timer.ends.since(now))
+    pub(super) fn left(&self, token: Token, machine: &Machine, now: Now) -> Option<Duration> {
+        let ends = match self.timers.get(&token) {
+            Some(timer) => timer.ends,
+            None => RetentionTimer::of(token, machine, self.inherited.as_ref()?.since)?.ends,
+        };
+        Some(ends.since(now))
     }
 
     /// Notes that a `Retain` command is proposed.
@@ -153,9 +201,14 @@ impl Retentions {
         tokens.collect()
     }
 
-    /// When the next command is due.
+    /// When the next command is due, or more timers must be started.
     pub(super) fn next_due(&self) -> Option<Now> {
-        Some(self.deadlines.next()?.max(self.paused_until))
+        let inherited = self.inherited.as_ref().map(|it| it.since);
+        Some(
+            inherited
+                .or_else(|| self.deadlines.next())?
+                .max(self.paused_until),
+        )
     }
 
     /// Returns the commands that are due, as many as one step allows. Each replicates a remaining
@@ -164,6 +217,10 @@ impl Retentions {
         let mut commands = Vec::new();
         if self.next_due().is_none_or(|due| now < due) {
             return commands;
+        }
+        if self.inherited.is_some() {
+            self.start_inherited(machine);
+            self.paused_until = now.after(EXPIRY_PAUSE);
         }
         let changing = self.changing(machine);
         while let Some(token) = self.deadlines.pop(now)
@@ -287,7 +344,7 @@ mod tests {
         assert_eq!(take(&mut retentions, at(103)), None);
         assert_eq!(take(&mut retentions, at(104)), Some((TOKEN, retention(12))));
         assert_eq!(take(&mut retentions, at(107)), Some((TOKEN, retention(9))));
-        let left = retentions.left(TOKEN, at(110));
+        let left = retentions.left(TOKEN, &Machine::default(), at(110));
         assert_eq!(left, Some(Duration::from_secs(6)));
         assert_eq!(take(&mut retentions, at(114)), Some((TOKEN, retention(2))));
         assert_eq!(retentions.next_due(), Some(at(115)), "no step is shorter");

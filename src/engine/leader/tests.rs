@@ -6,6 +6,7 @@ mod entries;
 mod reads;
 mod records;
 mod reports;
+mod steps;
 mod waiters;
 mod watches;
 
@@ -37,6 +38,7 @@ impl<T> Leader<T> {
     ) {
         self.last_seen.canonicalize(moments);
         self.leases.canonicalize(moments);
+        self.reported.canonicalize();
         self.retentions.canonicalize(retention, moments);
         self.polls.canonicalize(poll, moments);
     }

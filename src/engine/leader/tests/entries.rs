@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::engine::leader::reported::ReportedGrants;
 use crate::service::{EntryChange, HoldingState};
 use crate::types::LockName;
 
@@ -185,7 +184,7 @@ fn a_grant_that_an_acquire_may_have_returned_is_not_declined() {
         assert_eq!(withdrawn, Ok(Answer::Call(false)));
         assert_eq!(gateway.reported(), 1);
         gateway.engine.leader.forget(id.session);
-        assert_eq!(gateway.engine.leader.reported, ReportedGrants::default());
+        assert!(gateway.engine.leader.reported.is_empty());
     }
 }
 
@@ -210,7 +209,7 @@ fn only_its_own_request_declines_an_immediate_grant() {
     assert_eq!(withdrawn, Ok(Answer::Call(false)));
     let own = gateway.decline(true);
     assert_eq!(gateway.engine.run(at(10), &own), Ok(Answer::Call(true)));
-    assert_eq!(gateway.engine.leader.reported, ReportedGrants::default());
+    assert!(gateway.engine.leader.reported.is_empty());
 }
 
 #[test]
