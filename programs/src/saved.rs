@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::backup::Backup;
+pub(crate) use self::backup::{Backup, SavedLocks};
 use self::backup::{Retained, VERSION};
 use crate::records::{Success, split};
 use lockservice::internals::server::{HolderConflict, SavedHolder, SavedState};
@@ -195,10 +195,27 @@ impl SavedFile {
         Ok((saved, file.checksum))
     }
 
+    /// Whether the file is the output of `lockc ls --json`.
+    pub(crate) const fn is_listing(&self) -> bool {
+        self.date.is_none()
+    }
+
+    /// Takes the locks out of a backup, with the time that they have left at `now`.
+    pub(crate) fn take_locks(&mut self, now: UnixTime) -> SavedLocks {
+        let age = self.age(now);
+        let locks = self.backup.take().map(|it| it.into_locks(age));
+        locks.unwrap_or_default()
+    }
+
+    /// In seconds. A listing has no date, and a record that ends late does less harm than one that
+    /// ends early.
+    fn age(&self, now: UnixTime) -> u64 {
+        self.date.map_or(0, |date| now.0.saturating_sub(date.0))
+    }
+
     /// Returns the records by name, with the time that they have left at `now`.
     pub fn into_records(self, now: UnixTime) -> Result<Vec<Saved>, FormatError> {
-        // A listing has no date. A record that ends late does less harm than one that ends early.
-        let age = self.date.map_or(0, |date| now.0.saturating_sub(date.0));
+        let age = self.age(now);
         let saved = self.records.into_iter().map(|it| Saved::new(it, age));
         Ok(merged(saved.collect::<Result<_, _>>()?))
     }

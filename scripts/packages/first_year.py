@@ -125,7 +125,7 @@ class FirstYear:
             assert exit_code(client, "lockc run hello -- true") == 0
             self.expect_http(client)
         self.operate("lockc run --once v1 --remember 1d db/migrate -- true")
-        self.operate("lockc backup backup.json; lockc jobs import backup.json")
+        self.operate("lockc backup backup.json; lockc jobs import backup.json --locks")
         self.expect_scrapes()
 
     def mistype_policy(self) -> None:

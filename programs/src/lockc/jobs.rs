@@ -45,7 +45,7 @@ async fn execute(client: &mut LazyClient, options: JobsOptions) -> Result<Exit, 
         None => list(&clerk, &options.prefix, options.json).await?,
         Some(JobsCommand::Check(options)) => check::check(&clerk, &options).await?,
         Some(JobsCommand::Export { prefix }) => export(&clerk, &prefix).await?,
-        Some(JobsCommand::Import { file }) => import::import(&clerk, &file).await,
+        Some(JobsCommand::Import(options)) => import::import(&clerk, &options).await,
     })
 }
 

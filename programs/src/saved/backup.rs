@@ -1,11 +1,14 @@
 //! What a backup has beyond an export, and the checksum of a backup.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
+use super::ROUNDING_SECONDS;
 use crate::records::{Success, split};
 use lockservice::inspect::{LockInfo, LockMode};
 use lockservice::internals::server::SavedHolder;
@@ -21,6 +24,14 @@ pub(crate) struct Backup {
     pub(crate) highest_token: Token,
     pub(crate) unowned: Vec<LockName>,
     pub(crate) retained: Vec<Retained>,
+}
+
+/// The locks of a backup, for an import.
+#[derive(Debug, Default)]
+pub(crate) struct SavedLocks {
+    pub(crate) unowned: Vec<LockName>,
+    /// The holders of each retained lock, the longest first. An expired one has no time left.
+    pub(crate) retained: BTreeMap<LockName, Vec<SavedHolder>>,
 }
 
 /// A holder of a retained lock that is no record. Its JSON is a line of a backup, which later
@@ -64,6 +75,29 @@ impl Backup {
         }
     }
 
+    /// `age` is that of the file, in seconds.
+    pub(super) fn into_locks(self, age: u64) -> SavedLocks {
+        let mut retained = BTreeMap::<_, Vec<_>>::new();
+        for saved in self.retained {
+            let left = saved.seconds_left.saturating_add(ROUNDING_SECONDS);
+            let holder = SavedHolder {
+                left: Duration::from_secs(left.saturating_sub(age)),
+                ..saved.into()
+            };
+            retained
+                .entry(holder.name.clone())
+                .or_default()
+                .push(holder);
+        }
+        for holders in retained.values_mut() {
+            holders.sort_by_key(|it| Reverse(it.left));
+        }
+        SavedLocks {
+            unowned: self.unowned,
+            retained,
+        }
+    }
+
     /// Hashes the compact JSON of each value, so that another layout or encoding of the file keeps
     /// its checksum.
     pub(super) fn checksum(&self, date: UnixTime, records: &[Success]) -> String {
@@ -77,6 +111,12 @@ impl Backup {
         );
         serde_json::to_writer(&mut hash, &values).expect("a hash takes text and numbers");
         format!("{:016x}", hash.digest())
+    }
+}
+
+impl SavedLocks {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.unowned.is_empty() && self.retained.is_empty()
     }
 }
 

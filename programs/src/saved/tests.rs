@@ -79,6 +79,17 @@ fn a_backup_of_version_1_is_written_as_it_is_read() {
 }
 
 #[test]
+fn the_time_since_a_backup_counts_against_its_retained_locks() {
+    for (age, short, long) in [(0, 3_601, 86_401), (3_600, 1, 82_801), (3_601, 0, 82_800)] {
+        let mut file = SavedFile::parse(BACKUP).expect("a valid file");
+        let locks = file.take_locks(UnixTime(file.date.expect("a date").0 + age));
+        let holders = locks.retained.values().flatten();
+        let left: Vec<_> = holders.map(|it| it.left.as_secs()).collect();
+        assert_eq!(left, [short, short, long, short]);
+    }
+}
+
+#[test]
 fn a_backup_with_any_flipped_bit_is_refused_or_says_the_same() {
     let contents = |text: &str| SavedFile::parse(text).map(|it| (it.date, it.records, it.backup));
     let original = contents(BACKUP).expect("a valid file");

@@ -1,86 +1,142 @@
 //! `lockc jobs import`.
 //!
-//! Only a *retained* record counts as present. An import that was killed may still hold a record
-//! that ends with its lease, and the next import must not rely on that one.
+//! The locks are back before the first record, so that a paused job cannot start while the records
+//! are imported, or after an import that has failed among them.
+
+mod item;
 
 use std::collections::VecDeque;
-use std::path::Path;
-use std::time::SystemTime;
+use std::fmt::{Display, Write as _};
+use std::time::{Instant, SystemTime};
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 
+use self::item::{Item, Outcome};
+use super::options::ImportOptions;
+use crate::escape::escaped;
 use crate::exit::{Exit, complain};
 use crate::lockc::lazy_client::Failure;
 use crate::lockc::print;
-use crate::records::Success;
-use crate::saved::{Saved, SavedFile, read_text};
+use crate::saved::{Saved, SavedFile, SavedLocks, read_text};
 use crate::text::counted;
 use lockservice::clerk::{Clerk, Denial, Error, Unavailable};
 use lockservice::internals::user_file::FileKind;
 use lockservice::types::LockName;
 
-/// How many records are imported at once, each in a session. 64 share the round trips and the
-/// writes to disk. After a refusal, as by a quota of sessions, the import uses the next number.
+/// How many locks or records are imported at once. 64 share the round trips and the writes to disk.
+/// After a refusal, as by a quota of sessions, the import uses the next number.
 const IN_FLIGHT: [usize; 3] = [64, 8, 1];
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Outcome {
-    Imported,
-    Present,
-    Expired,
-    /// Another lock has the record's name.
-    InUse,
-    Denied,
-}
-
-struct Import<'a> {
+/// The import of all locks, or of all records.
+struct Stage<'a> {
     clerk: &'a Clerk,
-    pending: VecDeque<&'a Saved>,
-    done: Vec<(&'a LockName, Outcome)>,
+    /// What messages call an item.
+    noun: &'static str,
+    pending: VecDeque<Item<'a>>,
+    done: Vec<(Item<'a>, Outcome)>,
 }
 
-pub(super) async fn import(clerk: &Clerk, path: &Path) -> Exit {
-    let records = match read(path) {
-        Ok(records) => records,
+pub(super) async fn import(clerk: &Clerk, options: &ImportOptions) -> Exit {
+    let (locks, records) = match read(options) {
+        Ok(contents) => contents,
         Err(problem) => {
             complain("lockc", &format!("{problem}; nothing was changed"));
             return Exit::Usage;
         }
     };
-    if records.is_empty() {
+    if records.is_empty() && locks.is_empty() {
         complain("lockc", &"warning: the file has no record");
     }
-    let mut import = Import {
-        clerk,
-        pending: records.iter().collect(),
-        done: Vec::new(),
-    };
-    let result = import.run().await;
-    let exit = import.report_failures(result);
-    let summary = import.summary();
-    match print(&summary).await {
+    let mut locks = Stage::new(clerk, "lock", Item::locks(&locks, Instant::now()));
+    let mut records = Stage::new(clerk, "record", records.iter().map(Item::Record));
+    let mut result = locks.run().await;
+    if result.is_ok() {
+        result = records.run().await;
+    }
+    let exit = report_failures(&locks, &records, result);
+    let mut summaries = vec![records.summary()];
+    if locks.len() > 0 {
+        summaries.insert(0, locks.summary());
+    }
+    match print(&(locks.lines() + &summaries.join("\n"))).await {
         Ok(()) => exit,
-        Err(unwritten) => unwritten.end_after("lockc", &summary),
+        Err(unwritten) => unwritten.end_after("lockc", &summaries.join("; ")),
     }
 }
 
-fn read(path: &Path) -> Result<Vec<Saved>, String> {
-    let (path, text) = read_text(FileKind::RECORDS, path).map_err(|error| error.to_string())?;
-    let invalid = |error| format!("cannot import {}: {error}", path.display());
-    let file = SavedFile::parse(&text).map_err(invalid)?;
-    if let Some(backup) = &file.backup
-        && !(backup.unowned.is_empty() && backup.retained.is_empty())
-    {
-        let unowned = counted(backup.unowned.len() as u64, "unowned lock");
-        let retained = counted(backup.retained.len() as u64, "retained lock");
-        let warning = format!("warning: the import leaves out {unowned} and {retained}");
-        complain("lockc", &warning);
+/// Returns what the options ask to import.
+fn read(options: &ImportOptions) -> Result<(SavedLocks, Vec<Saved>), String> {
+    let (path, text) = read_text(FileKind::RECORDS, &options.file).map_err(|it| it.to_string())?;
+    let refuse = |why: &dyn Display| format!("cannot import {}: {why}", path.display());
+    let mut file = SavedFile::parse(&text).map_err(|error| refuse(&error))?;
+    if options.locks && file.is_listing() {
+        let why = "`--locks` needs a file of `lockc backup`, but this is a listing: leave the \
+                   option out to import its records";
+        return Err(refuse(&why));
     }
-    file.into_records(SystemTime::now().into()).map_err(invalid)
+    let now = SystemTime::now().into();
+    let locks = file.take_locks(now);
+    let records = file.into_records(now).map_err(|error| refuse(&error))?;
+    if options.records_only {
+        Ok((SavedLocks::default(), records))
+    } else if options.locks || locks.is_empty() {
+        Ok((locks, records))
+    } else {
+        Err(refuse(&missing_option(&locks)))
+    }
 }
 
-impl Import<'_> {
+fn missing_option(locks: &SavedLocks) -> String {
+    let unowned = counted(locks.unowned.len() as u64, "unowned lock");
+    let retained = counted(locks.retained.len() as u64, "retained lock");
+    format!(
+        "the backup has {unowned} and {retained}: add `--locks` to take them too, which pauses the \
+         jobs that were paused, or `--records-only` to leave them out"
+    )
+}
+
+/// Says on stderr what is missing, and returns the exit code.
+fn report_failures(locks: &Stage<'_>, records: &Stage<'_>, result: Result<(), Error>) -> Exit {
+    let mut exit = Exit::Yes;
+    let in_use = "it is in use; repeat the import when it is free";
+    let name_taken = "another lock has that name";
+    let denied = "the access policy must allow `lock` and `look`";
+    for (stage, outcome, code, why) in [
+        (locks, Outcome::InUse, Exit::No, in_use),
+        (records, Outcome::InUse, Exit::No, name_taken),
+        (locks, Outcome::Denied, Exit::Denied, denied),
+        (records, Outcome::Denied, Exit::Denied, denied),
+    ] {
+        if let Some(first) = stage.names(outcome).min() {
+            let count = stage.counted(stage.names(outcome).count());
+            let message = format!("{count} not imported, such as `{first}`: {why}");
+            complain("lockc", &message);
+            exit = code;
+        }
+    }
+    if let Err(error) = result {
+        exit = Failure::Clerk(error).report();
+        let unfinished = [locks, records]
+            .into_iter()
+            .filter(|it| !it.pending.is_empty());
+        let counts: Vec<_> = unfinished.map(|it| it.counted(it.pending.len())).collect();
+        let advice = format!("{} may be missing: repeat the import", counts.join(" and "));
+        complain("lockc", &advice);
+    }
+    exit
+}
+
+impl<'a> Stage<'a> {
+    fn new(clerk: &'a Clerk, noun: &'static str, items: impl Iterator<Item = Item<'a>>) -> Self {
+        Self {
+            clerk,
+            noun,
+            pending: items.collect(),
+            done: Vec::new(),
+        }
+    }
+
     async fn run(&mut self) -> Result<(), Error> {
         let mut result = Ok(());
         for in_flight in IN_FLIGHT {
@@ -92,7 +148,7 @@ impl Import<'_> {
         result
     }
 
-    /// After an error it finishes the records in flight, so that it leaves no session behind.
+    /// After an error it finishes the items in flight, so that it leaves no session behind.
     async fn run_until_error(&mut self, in_flight: usize) -> Result<(), Error> {
         let clerk = self.clerk;
         let mut running = FuturesUnordered::new();
@@ -100,19 +156,18 @@ impl Import<'_> {
         loop {
             while result.is_ok()
                 && running.len() < in_flight
-                && let Some(saved) = self.pending.pop_front()
+                && let Some(item) = self.pending.pop_front()
             {
-                running.push(async move { (saved, restore(clerk, saved).await) });
+                running.push(async move { (item, item.restore(clerk).await) });
             }
-            let Some((saved, outcome)) = running.next().await else {
+            let Some((item, outcome)) = running.next().await else {
                 return result;
             };
-            let name = &saved.success.record;
             match outcome {
-                Ok(outcome) => self.done.push((name, outcome)),
-                Err(error) if lacks_right(&error) => self.done.push((name, Outcome::Denied)),
+                Ok(outcome) => self.done.push((item, outcome)),
+                Err(error) if lacks_right(&error) => self.done.push((item, Outcome::Denied)),
                 Err(error) => {
-                    self.pending.push_front(saved);
+                    self.pending.push_front(item);
                     result = result.and(Err(error));
                 }
             }
@@ -121,63 +176,42 @@ impl Import<'_> {
 
     fn names(&self, outcome: Outcome) -> impl Iterator<Item = &LockName> {
         let matching = self.done.iter().filter(move |it| it.1 == outcome);
-        matching.map(|it| it.0)
+        matching.map(|it| it.0.name())
+    }
+
+    fn len(&self) -> usize {
+        self.done.len() + self.pending.len()
+    }
+
+    fn counted(&self, count: usize) -> String {
+        counted(count as u64, self.noun)
+    }
+
+    /// Returns a line for each item that is done, by name.
+    fn lines(&self) -> String {
+        let mut done: Vec<_> = self.done.iter().collect();
+        done.sort_by_key(|it| it.0.name());
+        let mut text = String::new();
+        for (item, outcome) in done {
+            let name = escaped(item.name().as_str());
+            writeln!(text, "{} {outcome}: {name}", item.kind()).expect("a string takes it");
+        }
+        text
     }
 
     fn summary(&self) -> String {
         let count = |outcome| self.names(outcome).count();
         format!(
             "{}: {} imported, {} already present, {} expired",
-            counted((self.done.len() + self.pending.len()) as u64, "record"),
+            self.counted(self.len()),
             count(Outcome::Imported),
             count(Outcome::Present),
             count(Outcome::Expired),
         )
     }
-
-    /// Says on stderr which records are missing, and returns the exit code.
-    fn report_failures(&self, result: Result<(), Error>) -> Exit {
-        let mut exit = Exit::Yes;
-        let denied = "the access policy must allow `lock` and `look`";
-        for (outcome, code, why) in [
-            (Outcome::InUse, Exit::No, "another lock has that name"),
-            (Outcome::Denied, Exit::Denied, denied),
-        ] {
-            if let Some(first) = self.names(outcome).min() {
-                let count = counted(self.names(outcome).count() as u64, "record");
-                let message = format!("{count} not imported, such as `{first}`: {why}");
-                complain("lockc", &message);
-                exit = code;
-            }
-        }
-        if let Err(error) = result {
-            exit = Failure::Clerk(error).report();
-            let count = counted(self.pending.len() as u64, "record");
-            let advice = format!("{count} may be missing: repeat the import");
-            complain("lockc", &advice);
-        }
-        exit
-    }
 }
 
-async fn restore(clerk: &Clerk, Saved { success, lifetime }: &Saved) -> Result<Outcome, Error> {
-    let Some(lifetime) = *lifetime else {
-        return Ok(Outcome::Expired);
-    };
-    // A restored backup may have the record of an earlier success for the same key.
-    let lock = clerk.show(&success.record).await?;
-    if Success::retained(&lock).any(|it| it.at >= success.at) {
-        return Ok(Outcome::Present);
-    }
-    let restored = clerk.restore_record(&success.record, lifetime, success.import_name());
-    Ok(if restored.await? {
-        Outcome::Imported
-    } else {
-        Outcome::InUse
-    })
-}
-
-/// Whether fewer records at once may succeed. An error without a reason is that of a session whose
+/// Whether fewer items at once may succeed. An error without a reason is that of a session whose
 /// lease has ended between two requests.
 const fn is_overload(error: &Error) -> bool {
     use Unavailable::{Backlogged, Overloaded};

@@ -19,6 +19,7 @@ Examples:
   lockc jobs check reports/hourly --within 90m
   lockc jobs export > records.new && mv records.new \"records-$(date +%s).json\"
   lockc jobs import records-1798761600.json
+  lockc jobs import backup-1798761600.json --locks
 
 Keep the earlier exports: after the servers have lost their records, an export
 succeeds too, and lists none. Import the last file from before the loss.";
@@ -74,14 +75,31 @@ pub(super) enum JobsCommand {
     /// `ls` has no date, so its records get the time that they had left. The import waits for no
     /// running job, and is safe to repeat.
     ///
-    /// Exit code 0; 1 if another lock has the name of a record; 2 if the file is empty, cut off or
-    /// invalid, and then nothing has changed; 69 if no server answered, or the servers are at a
-    /// limit; 77 without the rights to `lock` and `look` at a record.
-    Import {
-        /// A file of `lockc jobs export`, `lockc backup` or `lockc ls --json`, up to 256 MiB; `-`
-        /// for stdin
-        file: PathBuf,
-    },
+    /// A backup that has unowned locks, such as the pauses of jobs, or retained locks needs
+    /// `--locks` or `--records-only`.
+    ///
+    /// Exit code 0; 1 if a lock is in use, or another lock has the name of a record; 2 if the file
+    /// is empty, cut off or invalid, or needs one of those options, and then nothing has changed;
+    /// 69 if no server answered, or the servers are at a limit; 77 without the rights to `lock` and
+    /// `look` at a record or lock.
+    Import(ImportOptions),
+}
+
+/// The options of `lockc jobs import`.
+#[derive(Debug, Args)]
+pub(super) struct ImportOptions {
+    /// A file of `lockc jobs export`, `lockc backup` or `lockc ls --json`, up to 256 MiB; `-` for
+    /// stdin
+    pub(super) file: PathBuf,
+    /// Also take the unowned and retained locks of a backup, as after a loss of the state
+    ///
+    /// Takes them before the records, and prints a line for each. A job that was paused at the time
+    /// of the backup is paused again. A retained lock ends when it would have ended.
+    #[arg(long, conflicts_with = "records_only")]
+    pub(super) locks: bool,
+    /// Leave out the locks of a backup, so that no job gets paused
+    #[arg(long)]
+    pub(super) records_only: bool,
 }
 
 /// The options of `lockc jobs check`.

@@ -93,17 +93,3 @@ async fn a_backup_and_an_export_need_the_right_to_look_at_all_that_they_cover() 
         }
     }
 }
-
-#[tokio::test]
-async fn an_import_takes_the_records_of_a_backup_and_says_what_it_leaves_out() {
-    let mut site = Site::start(PAIR).await;
-    site.sh(STATE);
-    site.sh("lockc backup saved.json");
-    site.kill_all();
-    site.start_all().await;
-    let import = "lockc jobs import saved.json";
-    site.exits(import, 0, &["unowned", "retained"]).await;
-    assert_eq!(records(&site.json("lockc jobs export")), RECORDS);
-    let locks = site.json("lockc ls --json");
-    assert_eq!(locks["locks"].as_array().map(Vec::len), Some(2), "{locks}");
-}

@@ -4,6 +4,7 @@
 mod application;
 mod backup;
 mod certificates;
+mod import;
 mod maintenance;
 mod recovery;
 mod refusals;

@@ -56,6 +56,7 @@ fn put_back_and_check(site: &Site, mut application: Application) {
     site.sh(&import_the_first);
     site.sh(&import_the_first);
     application.check(site);
+    site.sh("lockc run -n -E 0 flag -- false; lockc run -n -E 0 no-record -- false");
     let record = site.json("lockc show --json db/migrate/.once/v42");
     assert_eq!(record["holders"][0]["value"], "remember=forever");
 }
