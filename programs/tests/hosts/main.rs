@@ -13,6 +13,7 @@ mod lan;
 mod large;
 mod mute;
 mod names;
+mod restarted;
 mod router;
 mod routine;
 mod unplugged;
@@ -30,7 +31,7 @@ const AT_ONCE: usize = 10;
 /// The name of a test, and its function.
 type Scenario = (&'static str, fn());
 
-const SCENARIOS: [Scenario; 54] = [
+const SCENARIOS: [Scenario; 55] = [
     (
         "a_restart_of_both_servers_keeps_the_records_of_jobs",
         routine::both_restart,
@@ -78,6 +79,10 @@ const SCENARIOS: [Scenario; 54] = [
     (
         "a_brief_outage_grants_no_lock_twice",
         isolation::brief_outages,
+    ),
+    (
+        "a_pair_that_restarts_grants_no_lock_until_its_old_holder_has_stopped",
+        restarted::standby_waits,
     ),
     ("a_survivor_refuses_nobody", isolation::survivor),
     (

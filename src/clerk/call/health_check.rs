@@ -132,7 +132,7 @@ impl ServerList {
             Err(_) => return Health::Rejected,
         };
         let status = self.read_status_on(&live, server).await;
-        // A pair's server that is cut off or was paused keeps its role, although it may be replaced.
+        // A pair's server that is cut off or was paused keeps a role that it may have lost.
         let is_stale = |it: &ServerStatus| it.unconfirmed && it.member.is_none();
         let ready = status.filter(|it| it.role != RoleName::Starting && !is_stale(it));
         let Some(status) = ready else {

@@ -15,6 +15,7 @@ mod expiry;
 mod fixture;
 mod given_up;
 mod inspect;
+mod large_sessions;
 mod linger;
 mod long_texts;
 mod observe;

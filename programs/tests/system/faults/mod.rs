@@ -10,6 +10,7 @@ mod logs;
 #[cfg(target_os = "linux")]
 mod matrix;
 mod members;
+mod pauses;
 mod scenarios;
 mod stopping;
 #[cfg(target_os = "linux")]
