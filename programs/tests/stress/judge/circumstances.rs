@@ -59,7 +59,16 @@ impl History {
         self.has(Effect::Degraded, span) || self.absences(client).any(|it| it.overlaps(span))
     }
 
-    pub(super) fn health(&self, client: Client, span: Span) -> Health {
+    /// Whether the state was lost within `span`, and the attempt may have had a grant from before.
+    /// A mutex or a reader may be given a grant that is older than its request.
+    pub(super) fn has_lost_state_of(&self, it: &Attempt, span: Span) -> bool {
+        let may_inherit = it.request.way.is_mutex() || it.request.shared;
+        self.spans(Effect::StateLost)
+            .any(|loss| loss.overlaps(span) && (may_inherit || it.asked <= loss.to))
+    }
+
+    pub(super) fn health(&self, attempt: &Attempt, span: Span) -> Health {
+        let client = attempt.client;
         let span = span.and_before(LEASE);
         let is_absent = self.absences(client).any(|it| it.overlaps(span));
         let survivable = if is_absent && self.has(Effect::Degraded, span) {
@@ -71,7 +80,7 @@ impl History {
             .absences(client)
             .chain(interruptions(&self.controls.reads))
             .chain(interruptions(&self.controls.timers));
-        if self.has(Effect::StateLost, span) {
+        if self.has_lost_state_of(attempt, span) {
             Health::Exempt
         } else if span.covered_by(outages) < survivable {
             Health::Healthy

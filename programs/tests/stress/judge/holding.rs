@@ -30,7 +30,7 @@ pub(super) fn kept(history: &History, it: &Attempt) -> Option<Finding> {
     if at_most(it).is_some_and(|limit| noticed >= it.asked + limit) {
         return None;
     }
-    let health = history.health(it.client, Span::new(it.held.or(it.began)?, noticed));
+    let health = history.health(it, Span::new(it.held.or(it.began)?, noticed));
     let finding = Finding::new("kept", "a healthy holder lost its lock", &[it]);
     (health != Health::Exempt).then(|| finding.inconclusive_if(health == Health::Unknown))
 }

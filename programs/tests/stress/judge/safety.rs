@@ -38,7 +38,8 @@ fn check_succession(
         .into_iter()
         .filter(|it| it.is_command())
         .collect();
-    let is_exempt = history.has(Effect::StateLost, span)
+    let is_exempt = history.has_lost_state_of(first, span)
+        || history.has_lost_state_of(second, span)
         || commands
             .iter()
             .any(|it| history.has(Effect::Suspended(it.client), span));
@@ -90,7 +91,7 @@ pub(super) fn once(history: &History) -> Vec<Finding> {
 
 fn check_repetition(history: &History, first: &Attempt, second: &Attempt) -> Option<Finding> {
     let span = Span::new(first.ended?, second.began?);
-    let health = history.health(first.client, span);
+    let health = history.health(first, span);
     // SIGTERM may reach `lockc` between the work's last check and the command's exit. `lockc` then
     // records nothing, and tells its caller so by dying of the signal.
     let was_stopped = first.is_cancelled_command() && first.outcome == Some(Outcome::GaveUp);
@@ -103,7 +104,8 @@ fn check_repetition(history: &History, first: &Attempt, second: &Attempt) -> Opt
         // An `at_most` limit may have expired just after the work last checked its lock.
         && first.request.at_most_ms.is_none()
         && health != Health::Exempt;
-    let is_exempt = history.has(Effect::StateLost, span.and_before(LEASE))
+    let is_exempt = history.has_lost_state_of(first, span.and_before(LEASE))
+        || history.has_lost_state_of(second, span.and_before(LEASE))
         || history.first_break(first).is_some()
         || history.first_break(second).is_some();
     let finding = Finding::new(

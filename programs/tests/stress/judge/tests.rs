@@ -70,6 +70,9 @@ fn work_overlaps_only_after_a_break_or_a_loss_of_state() {
         .breaks("exclusive");
     overlap().with(Effect::Broken(grant(1)), 100, 110).passes();
     overlap().with(Effect::StateLost, 100, 110).passes();
+    history([work(ONE, 1, 200, 400), work(OTHER, 2, 399, 500)])
+        .with(Effect::StateLost, 100, 110)
+        .breaks("exclusive");
     history([work(ONE, 1, 0, 200), work(OTHER, 2, 200, 300)]).passes();
 }
 
@@ -118,6 +121,10 @@ fn a_job_runs_again_only_if_its_success_could_not_be_recorded() {
     twice(Outcome::Done)
         .with(Effect::StateLost, 200, 300)
         .passes();
+    let later = work(ONE, 1, 400, 500).asking(|it| it.way = Way::Once);
+    history([later, second()])
+        .with(Effect::StateLost, 200, 300)
+        .breaks("once");
     twice(Outcome::GaveUp).breaks("once");
     twice(Outcome::GaveUp)
         .with(Effect::Disconnected(ONE), 100, 15_000)
