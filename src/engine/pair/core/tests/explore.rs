@@ -5,6 +5,8 @@
 //! In every state:
 //!
 //! - Where a server answers, nothing acknowledged is missing.
+//! - A pair forms empty only if a process has ended, and its peer has failed too. Pauses alone lose
+//!   nothing, however they overlap.
 //! - No call has been executed twice.
 //! - Two servers never answer independently of each other.
 //! - One sequential history explains all answers.

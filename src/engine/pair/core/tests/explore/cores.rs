@@ -163,7 +163,12 @@ impl Cores {
     }
 
     /// Returns a server that has just started.
-    pub(super) fn start(&mut self, me: ServerId, has_isolation_address: bool) -> CoreId {
+    pub(super) fn start(
+        &mut self,
+        me: ServerId,
+        has_isolation_address: bool,
+        started_at: u64,
+    ) -> CoreId {
         let timing = Timing {
             peer_timeout: PEER_TIMEOUT,
             feed_timeout: FEED_TIMEOUT,
@@ -172,9 +177,10 @@ impl Cores {
         };
         let settings = Settings {
             has_isolation_address,
-            ..Settings::new(me, false, timing, Limits::default(), 0)
+            ..Settings::new(me, false, timing, Limits::default(), started_at)
         };
         let mut core = Core::new(settings, NOW);
+        core.settings.started_at = 0;
         InUse::of(&mut core).rename(&mut core, NOW);
         self.keep(core)
     }

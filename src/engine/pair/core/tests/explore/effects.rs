@@ -272,8 +272,9 @@ impl World {
     pub(super) fn form(&mut self) -> Outcome {
         let loses = self.history.answered().next().is_some()
             || self.clients.iter().any(|client| client.session.is_some());
-        if loses && self.failures < 2 {
-            return Err(Violation("an empty pair after one failure".into()));
+        if loses && !self.may_lose_state() {
+            let failures = self.failures;
+            return Err(Violation(format!("an empty pair after only {failures:?}")));
         }
         self.epoch += 1;
         self.history.clear();

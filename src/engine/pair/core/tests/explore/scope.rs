@@ -35,6 +35,8 @@ pub(super) struct Scope {
     pub(super) clients: &'static [&'static [Step]],
     /// Whether it begins with a whole pair instead of two halted servers.
     pub(super) begins_whole: bool,
+    /// Whether both servers are then paused at once, for long enough to be unconfirmed.
+    pub(super) begins_stopped: bool,
     /// How many steps of each client are answered beforehand: first the first steps of all clients,
     /// then the second ones.
     pub(super) before: u8,
@@ -94,6 +96,7 @@ const QUIET: Scope = Scope {
     level: Level::Release,
     clients: &[&[Open, Lock(0)]],
     begins_whole: true,
+    begins_stopped: false,
     before: 1,
     budget: NONE,
     halting: &[A, B],
@@ -262,6 +265,58 @@ pub(super) const SCOPES: &[Scope] = &[
         views: 1,
         budget: Budget { copies: 2, ..NONE },
         clients: &[&[Open, Lock(0), Unlock(0), Close]],
+        asked: &[A],
+        ..QUIET
+    },
+    // In these scopes, the pauses of both servers overlap freely.
+    Scope {
+        name: "stops-together",
+        level: Level::Test,
+        views: 1,
+        begins_stopped: true,
+        asked: &[B],
+        ..QUIET
+    },
+    Scope {
+        name: "stops",
+        budget: stops(2),
+        clients: &[&[Open]],
+        ..QUIET
+    },
+    Scope {
+        name: "stops-call",
+        budget: stops(2),
+        asked: &[B],
+        ..QUIET
+    },
+    Scope {
+        name: "stops-isolation",
+        has_isolation_address: true,
+        budget: stops(2),
+        clients: &[&[Open]],
+        ..QUIET
+    },
+    Scope {
+        name: "stops-forming",
+        begins_whole: false,
+        budget: stops(2),
+        clients: &[&[Open]],
+        asked: &[A],
+        ..QUIET
+    },
+    Scope {
+        name: "stops-three",
+        budget: stops(3),
+        clients: &[&[Open]],
+        ..QUIET
+    },
+    Scope {
+        name: "hole-stop",
+        budget: Budget {
+            holes: 1,
+            ..stops(1)
+        },
+        stopping: &[A],
         asked: &[A],
         ..QUIET
     },
@@ -828,12 +883,6 @@ pub(super) const SCOPES: &[Scope] = &[
     Scope {
         name: "stop-halt",
         budget: both(1, 1),
-        clients: &[&[Open]],
-        ..QUIET
-    },
-    Scope {
-        name: "stops",
-        budget: stops(2),
         clients: &[&[Open]],
         ..QUIET
     },

@@ -140,6 +140,9 @@ fn begin(scope: &Scope, cores: &mut Cores) -> World {
             let client = u8::try_from(client).expect("few");
             act(&mut world, &mut context, Action::Ask(client, A));
         } else {
+            if scope.begins_stopped {
+                world.stop_both();
+            }
             return world;
         }
     }

@@ -11,10 +11,10 @@ use super::effects::Answered;
 use super::history::{Call, Moment};
 use super::network::{Conn, Flight, Message, PeerRequest};
 use super::scope::Scope;
-use super::world::{Host, World};
+use super::world::{Failure, Host, World};
 use crate::engine::pair::core::{Event, Input, OutStream, ProbeId, Via};
 use crate::engine::pair::protocol::FrameAnswer;
-use crate::service::Request;
+use crate::service::{Request, RoleName};
 use crate::types::{ServerId, Token, View};
 
 /// What a world needs to carry out an action.
@@ -74,19 +74,15 @@ impl World {
                 host.stopped = None;
                 host.late = late;
             }
-            Action::Stop(server) => {
-                self.budget.stops -= 1;
-                self.fail();
-                self.host_mut(server).stopped = Some(Late::Voids);
-            }
+            Action::Stop(server) => self.stop(server, context.cores),
             Action::Halt(server) => {
                 self.budget.halts -= 1;
-                self.fail();
+                self.fail(server, Failure::Ended);
                 self.halt(server, context);
             }
             Action::End(server) => {
                 self.budget.ends -= 1;
-                self.fail();
+                self.fail(server, Failure::Ended);
                 self.input(server, Input::End, None, context)?;
             }
             Action::Exit(server) => self.halt(server, context),
@@ -97,7 +93,7 @@ impl World {
             Action::Overdue(server) => self.drive(server, Drive::Overdue, None, context)?,
             Action::Stalled(server) => {
                 // The backup is about to give up its state.
-                self.failures = (self.failures + 1).min(2);
+                self.note_failure(server.peer(), Failure::Behind);
                 self.drive(server, Drive::Stalled, None, context)?;
             }
             Action::Unplug(server) => {
@@ -152,9 +148,22 @@ impl World {
         });
     }
 
-    pub(super) fn fail(&mut self) {
+    fn fail(&mut self, server: ServerId, failure: Failure) {
         self.budget.failures -= 1;
-        self.failures = (self.failures + 1).min(2);
+        self.note_failure(server, failure);
+    }
+
+    /// SIGSTOP. An earlier pause that the server has not noticed yet still makes it late.
+    fn stop(&mut self, server: ServerId, cores: &Cores) {
+        self.budget.stops -= 1;
+        let host = self.host_mut(server);
+        host.stopped = Some(std::mem::replace(&mut host.late, Late::No).max(Late::Voids));
+        let role = host.core.map(|core| cores.status(core).role);
+        if role == Some(RoleName::Standalone) {
+            self.fail(server, Failure::None);
+        } else {
+            self.fail(server, Failure::Behind);
+        }
     }
 
     pub(super) fn deliver(&mut self, at: usize, context: &mut Context) -> Outcome {
@@ -309,9 +318,12 @@ impl World {
     }
 
     pub(super) fn restart(&mut self, server: ServerId, context: &mut Context) -> Outcome {
-        let core = context
-            .cores
-            .start(server, context.scope.has_isolation_address);
+        let Scope { budget, .. } = context.scope;
+        // Only a server that was paused tells its peer's processes apart, by their start times.
+        let ended = budget.halts + budget.ends - self.budget.halts - self.budget.ends;
+        let started_at = if budget.stops > 0 { ended.into() } else { 0 };
+        let is_guarded = context.scope.has_isolation_address;
+        let core = context.cores.start(server, is_guarded, started_at);
         self.host_mut(server).core = Some(core);
         self.input(server, Input::Wake, None, context)
     }

@@ -26,6 +26,17 @@ pub(super) struct Host {
     pub(super) late: Late,
 }
 
+/// The worst that has happened to a server since the pair was whole.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) enum Failure {
+    None,
+    /// It may lack the latest state: its peer could replace it during a pause, has dismissed it, or
+    /// has not paired with it yet.
+    Behind,
+    /// Its process has halted, or was asked to stop.
+    Ended,
+}
+
 /// The faults that may still happen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Budget {
@@ -62,8 +73,7 @@ pub(super) struct World {
     pub(super) budget: Budget,
     /// How many pairs have formed, including each that formed anew from `Starting` servers.
     pub(super) epoch: u8,
-    /// Failures since the pair was whole, up to two.
-    pub(super) failures: u8,
+    pub(super) failures: [Failure; 2],
     /// The view announcements that were sent, if copies of them may arrive late.
     pub(super) announcements: Vec<(ServerId, View)>,
 }
@@ -86,8 +96,7 @@ impl World {
             history: History::default(),
             budget: scope.budget,
             epoch: 0,
-            // A new pair tolerates no failure until it is whole for the first time.
-            failures: 1,
+            failures: [Failure::Behind; 2],
             announcements: Vec::new(),
         }
     }
@@ -153,8 +162,26 @@ impl World {
         self.renumber_streams(A);
         self.renumber_streams(B);
         if self.is_whole(cores) {
-            self.failures = 0;
+            self.failures = [Failure::None; 2];
         }
+    }
+
+    /// Pauses both servers, as a snapshot of both machines does.
+    pub(super) fn stop_both(&mut self) {
+        for server in [A, B] {
+            self.host_mut(server).stopped = Some(Late::Unconfirmed);
+            self.note_failure(server, Failure::Behind);
+        }
+    }
+
+    pub(super) fn note_failure(&mut self, server: ServerId, failure: Failure) {
+        let worst = &mut self.failures[server.index()];
+        *worst = failure.max(*worst);
+    }
+
+    /// Whether one copy of the state has ended with its process, and the other may be gone or old.
+    pub(super) fn may_lose_state(&self) -> bool {
+        self.failures.contains(&Failure::Ended) && !self.failures.contains(&Failure::None)
     }
 
     /// Whether both servers report that the pair is whole.
