@@ -90,7 +90,9 @@ impl Context {
     pub(crate) fn new(spec: &RunSpec) -> Self {
         let (servers, timeout) = match &spec.plan.servers {
             ServerFaults::Members(members) => (members.count(), Duration::from_mins(2)),
-            ServerFaults::Repaired | ServerFaults::Unplugged => (2, CALL_TIMEOUT),
+            ServerFaults::Repaired | ServerFaults::Unplugged | ServerFaults::Stalled => {
+                (2, CALL_TIMEOUT)
+            }
         };
         let clients = spec.plan.clients;
         let owners = spec.plan.owners.count;

@@ -1,9 +1,10 @@
 //! Decides at random what fails and when, within what the service promises to survive.
 //!
-//! One server fails at a time, and the next failure waits until the pair is whole. The servers are
-//! never partitioned while clients reach both: their link may be reset at any time, and stalls for
-//! less than a `peer_timeout`, unless a host is unplugged. The network between clients and servers
-//! may fail in any way, as long as each client reaches one server.
+//! The pauses of a pair's servers [overlap freely](super::stalls). Otherwise one server fails at a
+//! time, and the next failure waits until the pair is whole. The servers are never partitioned
+//! while clients reach both: their link may be reset at any time, and stalls for less than a
+//! `peer_timeout`, unless a host is unplugged. The network between clients and servers may fail in
+//! any way, as long as each client reaches one server.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -24,6 +25,7 @@ use super::owner_faults;
 use super::owners::Owners;
 use super::pauses;
 use super::rng::Rng;
+use super::stalls;
 use super::unplugged;
 
 /// How much goes wrong in a run.
@@ -48,6 +50,8 @@ pub(crate) enum ServerFaults {
     Repaired,
     /// The same, but most failures unplug the host of a server.
     Unplugged,
+    /// The same, but most failures pause both servers, beside a holder that must keep its lock.
+    Stalled,
     /// The members of a cluster, also several at a time.
     Members(Rc<Members>),
 }
@@ -82,6 +86,7 @@ pub(crate) async fn schedule(context: Context, plan: FaultPlan, mut rng: Rng) ->
                 unplugged::inject(&context, &mut rng).await?;
             }
             ServerFaults::Repaired | ServerFaults::Unplugged => fail(&context, &mut rng).await?,
+            ServerFaults::Stalled => stalls::inject(&context, &mut rng).await?,
             ServerFaults::Members(members) => {
                 members.fail(&context, &mut rng).await?;
                 continue;
@@ -105,7 +110,7 @@ pub(crate) async fn schedule(context: Context, plan: FaultPlan, mut rng: Rng) ->
     }
     let term = match plan.servers {
         ServerFaults::Members(_) => Some(liveness::recovers(&context).await?),
-        ServerFaults::Repaired | ServerFaults::Unplugged => None,
+        ServerFaults::Repaired | ServerFaults::Unplugged | ServerFaults::Stalled => None,
     };
     everybody_is_answered(&context).await?;
     context.close();
@@ -153,7 +158,7 @@ pub(crate) async fn clerk(context: &Context) -> turmoil::Result<Clerk> {
 
 /// Fails one server, or the link between them. The same server may fail again before the pair is
 /// whole.
-async fn fail(context: &Context, rng: &mut Rng) -> turmoil::Result {
+pub(crate) async fn fail(context: &Context, rng: &mut Rng) -> turmoil::Result {
     let server = rng.pick(&ServerId::BOTH);
     if rng.one_in(5) {
         return hold_link(context, rng).await;
