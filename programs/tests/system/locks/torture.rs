@@ -1,5 +1,5 @@
 //! `lockc torture` against real processes. It finds no fault in a pair that loses one server at a
-//! time, and finds the fault in a pair that lost its state.
+//! time or has both paused, and finds the fault in a pair that lost its state.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::support::lockc::{LOCKC, Lockc};
 /// Longer than any step takes, even on a busy machine.
 const TIMEOUT: Duration = Duration::from_mins(2);
 
-/// The default. With a shorter one, a busy machine would count as a second failure.
+/// The default. With a shorter one, a busy machine would pause a server while its peer is killed.
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn processes() -> PairOptions {
@@ -75,14 +75,14 @@ impl Torture {
     }
 }
 
-/// Fails one server or the link between them, and waits until the pair is whole again.
+/// Fails one server or the link, or pauses both servers, and waits until the pair is whole again.
 async fn fault(pair: &mut Pair, random: &mut Rng) {
     let server = if random.bool() {
         ServerId::A
     } else {
         ServerId::B
     };
-    match random.u32(..10) {
+    match random.u32(..12) {
         0..=4 => pair.restart(server),
         5..=6 => {
             let woken = Instant::now() + PEER_TIMEOUT.mul_f64(2.0 * random.f64());
@@ -94,14 +94,28 @@ async fn fault(pair: &mut Pair, random: &mut Rng) {
             pair.terminate(server).await;
             pair.run(server);
         }
+        8..=9 => pause_both(pair, server, random).await,
         _ => pair.reset_link(),
     }
     pair.wait_whole().await;
 }
 
+/// Pauses `first` and then its peer, and wakes them in either order.
+async fn pause_both(pair: &mut Pair, first: ServerId, random: &mut Rng) {
+    let mut servers = [first, first.peer()];
+    for server in servers {
+        pair.stop(server);
+        sleep_until(Instant::now() + PEER_TIMEOUT.mul_f64(random.f64())).await;
+    }
+    random.shuffle(&mut servers);
+    pair.wake(servers[0]);
+    sleep_until(Instant::now() + PEER_TIMEOUT.mul_f64(2.0 * random.f64())).await;
+    pair.wake(servers[1]);
+}
+
 #[tokio::test]
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
-async fn every_answer_is_right_whatever_happens_to_one_server_at_a_time() {
+async fn every_answer_is_right_through_pauses_and_failures_of_one_server_at_a_time() {
     let seconds = rounds(3, 60);
     let seed = fastrand::u64(..);
     println!("seed {seed}");
@@ -122,6 +136,7 @@ async fn every_answer_is_right_whatever_happens_to_one_server_at_a_time() {
         (Some(0), &"clean".into()),
         "{report}"
     );
+    assert_eq!(report["failed"], serde_json::json!({}), "{report}");
     assert_eq!(report["not_freed"], 0);
     assert!(faults > seconds / 4, "{faults} faults");
     pair.wait_whole().await;
