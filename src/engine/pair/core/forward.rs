@@ -96,7 +96,10 @@ impl<T> Core<T> {
         match acked {
             Acked::Stale => return,
             Acked::Impossible => return self.peer_is_dead(now, FailureCause::Diverged, effects),
-            Acked::Joined => effects.push(Effect::Event(Event::BackupJoined { view })),
+            Acked::Joined => {
+                primary.peer_highest = None;
+                effects.push(Effect::Event(Event::BackupJoined { view }));
+            }
             Acked::Progress => {}
         }
         if let Some(bytes) = bytes
@@ -186,6 +189,7 @@ impl<T> Core<T> {
         primary.machine.give_tokens_above(peer.highest);
         let op = primary.machine.op();
         *sync = Some(ReplicationQueue::new(op));
+        primary.peer_highest = Some(peer.highest);
         self.detector.end_probe();
         if let Some(dropped) = peer.dropped
             && self.peer_dropped.replace(dropped.view) != Some(dropped.view)

@@ -1,9 +1,10 @@
 //! Both servers are paused, and one wakes up first: the traces of a stranded server (rule M8).
 
 use super::unplugged::{NO, YES};
-use super::world::{Client, PEER_TIMEOUT, World};
+use super::world::{Client, Envelope, Message, PEER_TIMEOUT, World};
 use super::{A, B};
 use crate::engine::pair::core::Event;
+use crate::engine::pair::protocol::Frame;
 use crate::service::{Refusal, RoleName};
 use crate::types::ServerId;
 
@@ -93,4 +94,73 @@ fn a_stranded_server_retires_at_once_and_interrupts_the_calls_that_wait() {
         let is_warning = |it: &Event| matches!(it, Event::RetiredUnheard { .. });
         assert!(world.events(first).iter().any(is_warning));
     }
+}
+
+/// The join, and the later frames of its view.
+fn is_of_the_join(envelope: &Envelope) -> bool {
+    matches!(&envelope.message, Message::Frame { frame, .. } if frame.view().number == 3)
+}
+
+/// A was paused, and has stepped down. B holds `x`, has synced A, and its join is in flight.
+fn joining() -> (World, Client) {
+    let mut world = World::new().whole();
+    let mut client = world.open_session(A, 1);
+    world.stop(A);
+    world.run(PEER_TIMEOUT * 2);
+    assert_eq!(world.answer(B, client.lock("x")), YES);
+    world.wake(A);
+    world.run_but(PEER_TIMEOUT / 4, is_of_the_join);
+    assert_eq!(world.role(A), RoleName::Starting);
+    assert_eq!(world.role(B), RoleName::Primary);
+    (world, client)
+}
+
+#[test]
+fn m8_a_primary_that_is_paused_before_its_join_arrives_keeps_the_only_copy() {
+    let (mut world, mut client) = joining();
+    world.stop(B);
+    world.run_but(PEER_TIMEOUT * 2, is_of_the_join);
+    world.wake(B);
+    world.run(PEER_TIMEOUT * 3);
+    world.assert_whole(B);
+    assert_eq!(world.answer(A, client.lock("x")), NO);
+}
+
+#[test]
+fn m8_a_peer_that_has_restarted_since_its_sync_confirms_nothing() {
+    let (mut world, mut client) = joining();
+    world.stop(B);
+    world.run(PEER_TIMEOUT * 2);
+    assert_eq!(world.answer(A, client.lock("y")), YES);
+    world.halt(A);
+    world.start(A);
+    world.wake(B);
+    world.run(PEER_TIMEOUT * 3);
+    assert!(!world.is_held(B, "x"), "B has continued from an old state");
+}
+
+#[test]
+fn m8_a_primary_that_is_paused_while_it_dismisses_its_backup_keeps_the_only_copy() {
+    let mut world = World::new().whole();
+    let mut client = world.open_session(A, 1);
+    assert_eq!(world.answer(A, client.lock("x")), YES);
+    world.ask(A, client.lock("y"));
+    let is_dismissal = |it: &Envelope| matches!(it.message, Message::Dismiss { .. });
+    let is_payload = |it: &Envelope| match &it.message {
+        Message::Frame { frame, .. } => {
+            matches!(frame, Frame::Forward { commands, .. } if !commands.is_empty())
+        }
+        Message::Closed { .. } => it.to == B,
+        _ => false,
+    };
+    while !world.wire.iter().any(is_dismissal) {
+        world.run_but(PEER_TIMEOUT / 16, |it| is_payload(it) || is_dismissal(it));
+    }
+    world.stop(A);
+    world.run_but(PEER_TIMEOUT, is_payload);
+    assert_eq!(world.role(B), RoleName::Starting);
+    world.wake(A);
+    world.run(PEER_TIMEOUT * 3);
+    world.assert_whole(A);
+    assert!(world.is_held(A, "x"));
 }
