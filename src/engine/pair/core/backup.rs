@@ -15,6 +15,8 @@ use crate::types::{Digest, OpNumber, ServerId, View};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Starting {
     incoming: Option<IncomingSnapshot>,
+    /// Whether this server was paused, so that the frame which makes it a backup may be old.
+    pub(super) was_paused: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,7 +45,10 @@ pub(super) struct Backup {
 
 impl Starting {
     pub(super) const fn new() -> Self {
-        Self { incoming: None }
+        Self {
+            incoming: None,
+            was_paused: false,
+        }
     }
 
     pub(super) const fn is_receiving(&self) -> bool {
@@ -205,8 +210,7 @@ impl<T> Core<T> {
                     machine: Machine::new(base).of_cluster(cluster),
                     stream: Some(stream),
                 };
-                let event = Event::BecameBackup { view, op: base };
-                self.enter(now, Role::Backup(backup), event, effects);
+                self.become_backup(now, backup, effects);
                 base
             }
             (Role::Starting(starting), StreamPurpose::Sync) => {
@@ -257,16 +261,27 @@ impl<T> Core<T> {
                 FrameAnswer::Ack { op }
             }
             Ok(Received::Join(backup)) => {
-                let view = backup.view;
                 let op = backup.machine.op();
-                let event = Event::BecameBackup { view, op };
-                self.enter(now, Role::Backup(*backup), event, effects);
+                self.become_backup(now, *backup, effects);
                 FrameAnswer::Ack { op }
             }
             Err(_) => {
                 self.drop_transfer(now, effects);
                 FrameAnswer::Closed
             }
+        }
+    }
+
+    fn become_backup(&mut self, now: Now, backup: Backup, effects: &mut Vec<Effect<T>>) {
+        let was_paused = matches!(&self.role, Role::Starting(starting) if starting.was_paused);
+        let view = backup.view;
+        let op = backup.machine.op();
+        let event = Event::BecameBackup { view, op };
+        self.enter(now, Role::Backup(backup), event, effects);
+        // [M8] The primary may have continued alone while its frame lay unread.
+        if was_paused {
+            self.detector.unconfirmed_from(self.next_frame);
+            self.suspect(now, Suspicion::Unconfirmed, effects);
         }
     }
 

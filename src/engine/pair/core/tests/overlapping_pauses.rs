@@ -164,3 +164,21 @@ fn m8_a_primary_that_is_paused_while_it_dismisses_its_backup_keeps_the_only_copy
     world.assert_whole(A);
     assert!(world.is_held(A, "x"));
 }
+
+#[test]
+fn m8_a_server_that_reads_its_join_after_a_pause_does_not_take_over() {
+    let (mut world, mut client) = joining();
+    world.stop(A);
+    world.run(PEER_TIMEOUT * 3);
+    assert_eq!(world.answer(B, client.lock("y")), YES);
+    world.stop(B);
+    world.wake(A);
+    world.run(PEER_TIMEOUT * 3);
+    let refused = world.ask(A, client.lock("y"));
+    assert_eq!(world.reply_to(refused), Some(Err(Refusal::NotReady)));
+
+    world.wake(B);
+    world.run(PEER_TIMEOUT * 3);
+    world.assert_whole(B);
+    assert_eq!(world.answer(A, client.lock("y")), NO);
+}
