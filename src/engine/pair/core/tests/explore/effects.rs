@@ -4,13 +4,13 @@ use std::rc::Rc;
 
 use super::checks::{self, Violation};
 use super::clients::{self, slot_of};
-use super::cores::{Attempt, Caller, Drive, Inspect as _, Late, Moved, NamedEffect};
+use super::cores::{Attempt, Caller, Cores, Drive, Inspect as _, Late, Moved, NamedEffect};
 use super::names::MINIMUM;
 use super::network::{Conn, Flight, Message, PeerRequest};
 use super::transitions::Context;
-use super::world::World;
+use super::world::{Failure, World};
 use crate::engine::pair::core::{
-    Event, FailureCause, FrameNumber, InStream, Input, ProbeResult, StepDownReason,
+    Event, FailureCause, FrameNumber, InStream, Input, ProbeResult, Role, StepDownReason,
 };
 use crate::engine::pair::protocol::Frame;
 use crate::service::{Answer, Refusal, Request};
@@ -253,6 +253,13 @@ impl World {
                 cause: FailureCause::Diverged,
                 ..
             } => Err(Violation(format!("{me} found a divergence: {event}"))),
+            Event::SteppedDown {
+                reason: StepDownReason::Dismissed,
+                ..
+            } => {
+                self.note_dismissal(me, context.cores);
+                Ok(())
+            }
             Event::WentStandalone { view, .. }
             | Event::TookOver { view, .. }
             | Event::BackupJoining { view } => {
@@ -265,6 +272,21 @@ impl World {
                 Ok(())
             }
             _ => Ok(()),
+        }
+    }
+
+    /// A backup that applies a late frame between its last answer and its dismissal reports another
+    /// number afterwards. No message then tells its primary that it has not been restarted.
+    fn note_dismissal(&mut self, backup: ServerId, cores: &Cores) {
+        let core_of = |server| self.host(server).core.map(|it| cores.core(it));
+        let expected = core_of(backup.peer()).and_then(|core| match &core.role {
+            Role::Primary(primary) => primary.peer_highest,
+            _ => None,
+        });
+        let found = core_of(backup).map(|core| core.peer_info().highest);
+        let is_due = self.failures[backup.index()] == Failure::Behind;
+        if is_due && expected.is_some() && expected != found {
+            self.note_failure(backup, Failure::Ended);
         }
     }
 

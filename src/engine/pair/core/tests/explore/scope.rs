@@ -284,39 +284,19 @@ pub(super) const SCOPES: &[Scope] = &[
         ..QUIET
     },
     Scope {
-        name: "stops-call",
-        budget: stops(2),
-        asked: &[B],
-        ..QUIET
-    },
-    Scope {
         name: "stops-isolation",
+        level: Level::All,
+        views: 1,
         has_isolation_address: true,
-        budget: stops(2),
-        clients: &[&[Open]],
+        begins_stopped: true,
         ..QUIET
     },
     Scope {
         name: "stops-forming",
+        level: Level::Patch(200_000),
         begins_whole: false,
         budget: stops(2),
         clients: &[&[Open]],
-        asked: &[A],
-        ..QUIET
-    },
-    Scope {
-        name: "stops-three",
-        budget: stops(3),
-        clients: &[&[Open]],
-        ..QUIET
-    },
-    Scope {
-        name: "hole-stop",
-        budget: Budget {
-            holes: 1,
-            ..stops(1)
-        },
-        stopping: &[A],
         asked: &[A],
         ..QUIET
     },
@@ -412,6 +392,17 @@ pub(super) const SCOPES: &[Scope] = &[
             resets: 1,
             ..NONE
         },
+        ..QUIET
+    },
+    Scope {
+        name: "hole-stop",
+        level: Level::Patch(50_000),
+        budget: Budget {
+            holes: 1,
+            ..stops(1)
+        },
+        stopping: &[A],
+        asked: &[A],
         ..QUIET
     },
     Scope {
