@@ -82,7 +82,11 @@ groups:
       - alert: LockdNobodyLeads
         expr: |
           count by (job, namespace) (lockd_answers or up{job="lockd"})
-          unless on (job, namespace) count by (job, namespace) (lockd_role{role=~"primary|leader"})
+          unless on (job, namespace) count by (job, namespace) (
+            lockd_role{role="leader"}
+            or lockd_role{role="primary"}
+            unless on (job, namespace, instance) lockd_unconfirmed == 1
+          )
         for: 1m
         labels: { severity: critical }
         annotations:

@@ -195,11 +195,6 @@ impl SavedFile {
         Ok((saved, file.checksum))
     }
 
-    /// Whether the file is the output of `lockc ls --json`.
-    pub(crate) const fn is_listing(&self) -> bool {
-        self.date.is_none()
-    }
-
     /// Takes the locks out of a backup, with the time that they have left at `now`.
     pub(crate) fn take_locks(&mut self, now: UnixTime) -> SavedLocks {
         let age = self.age(now);

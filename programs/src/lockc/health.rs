@@ -118,6 +118,14 @@ pub(super) async fn health(
                         complain("lockc", &format!("{address} is stopping"));
                         Exit::No
                     }
+                    _ if status.opens_in.is_some() => {
+                        complain("lockc", &format!("{address} has started empty, and waits"));
+                        Exit::No
+                    }
+                    _ if status.unconfirmed && status.member.is_none() => {
+                        complain("lockc", &format!("{address} waits for its peer"));
+                        Exit::No
+                    }
                     RoleName::Starting => Exit::No,
                     _ => Exit::Yes,
                 };

@@ -33,6 +33,10 @@ pub(crate) fn standby_waits() {
         let ready = lan.on(host, "curl", &["-s", "http://127.0.0.1:5180/readyz"]);
         assert!(ready.starts_with("not ready"), "{ready}");
     }
+    let health = lockc(&lan, "health a:5100")
+        .wait()
+        .expect("it is our child");
+    assert_eq!(health.code(), Some(1));
     let status = printed(lockc(&lan, "status"));
     assert!(status.contains("has started empty"), "{status}");
 

@@ -70,9 +70,9 @@ fn read(options: &ImportOptions) -> Result<(SavedLocks, Vec<Saved>), String> {
     let (path, text) = read_text(FileKind::RECORDS, &options.file).map_err(|it| it.to_string())?;
     let refuse = |why: &dyn Display| format!("cannot import {}: {why}", path.display());
     let mut file = SavedFile::parse(&text).map_err(|error| refuse(&error))?;
-    if options.locks && file.is_listing() {
-        let why = "`--locks` needs a file of `lockc backup`, but this is a listing: leave the \
-                   option out to import its records";
+    if options.locks && file.backup.is_none() {
+        let why = "`--locks` needs a file of `lockc backup`, but this is an export or a listing: \
+                   leave the option out to import its records";
         return Err(refuse(&why));
     }
     let now = SystemTime::now().into();

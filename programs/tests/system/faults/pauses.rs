@@ -35,8 +35,8 @@ async fn a_pair_keeps_its_locks_through_overlapping_pauses() {
     for first in 0..2 {
         let pair = stranded(first).await;
         assert_eq!(pair.get(first, "/readyz").await.status, 503);
-        let status = text(&pair, &["--timeout=1s", "status"]);
-        assert!(status.contains("resume it"), "{status}");
+        let health = ["health", &pair.addresses[first]];
+        pair.lockc(&health).assert().code(1);
 
         pair.signal(1 - first, Signal::CONT);
         pair.logs(first, "has kept its state").await;

@@ -81,15 +81,22 @@ async fn a_backup_with_locks_is_refused_until_an_option_says_what_to_do_with_the
         assert_eq!(names(&site), ["job/.once/v1"]);
     }
 
-    for source in ["lockc backup -", "lockc jobs export"] {
-        for option in ["", "--locks", "--records-only"] {
-            let said = site.sh(&format!("{source} | lockc jobs import - {option} 2>&1"));
-            assert_eq!(said, "1 record: 0 imported, 1 already present, 0 expired");
-        }
+    for (source, option) in [
+        ("backup -", ""),
+        ("backup -", "--locks"),
+        ("jobs export", ""),
+        ("jobs export", "--records-only"),
+    ] {
+        let said = site.sh(&format!(
+            "lockc {source} | lockc jobs import - {option} 2>&1"
+        ));
+        assert_eq!(said, "1 record: 0 imported, 1 already present, 0 expired");
     }
-    // A listing shows pauses, which the import would leave out in silence.
-    let listing = "lockc ls --json | lockc jobs import - --locks";
-    site.exits(listing, 2, &["`lockc backup`"]).await;
+    // The user expects pauses, and the import would take none.
+    for source in ["ls --json", "jobs export"] {
+        let import = format!("lockc {source} | lockc jobs import - --locks");
+        site.exits(&import, 2, &["`lockc backup`"]).await;
+    }
 }
 
 #[tokio::test]
@@ -128,8 +135,10 @@ async fn an_import_reports_the_locks_in_use_and_a_later_one_completes_it() {
     let site = Site::start(PAIR).await;
     save_and_clear(&site, STATE);
     // The second is what a killed import leaves: a grant that is not retained. The third ends too
-    // soon, and the fourth is one of two holders.
+    // soon, and the fourth is one of two holders. A grant in the same second would pass for the
+    // saved one.
     site.sh("export LOCK_SESSION_NAME=ann
+        sleep 1
         lockc acquire --lease 1h app/job > job
         lockc acquire --lease 1h --value 'kept ü' app/spaced > spaced
         lockc run --at-least 10m --shared shared -- true

@@ -318,8 +318,8 @@ impl fmt::Display for Event {
             ),
             Self::Stranded => f.write_str(
                 "this server was paused, and its peer does not answer: it keeps its state, and \
-                 serves no client until the peer answers. If the peer hangs, resume it, because \
-                 killing it loses both copies of the state",
+                 serves no client until the peer answers. If the peer hangs, resume it: \
+                 stopping either server can lose both copies of the state",
             ),
             Self::CutOff => f.write_str(
                 "this server is cut off: neither its peer nor an isolation address answers, so it \

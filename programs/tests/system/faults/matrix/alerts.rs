@@ -44,18 +44,20 @@ const RULES: [(&str, &str); 5] = [
         "LockdNobodyLeads",
         "| count by (job, namespace) (lockd_answers or up{job=\"lockd\"}) \
          unless on (job, namespace) \
-         count by (job, namespace) (lockd_role{role=~\"primary|leader\"})",
+         count by (job, namespace) ( lockd_role{role=\"leader\"} or lockd_role{role=\"primary\"} \
+         unless on (job, namespace, instance) lockd_unconfirmed == 1 )",
     ),
     ("LockdDiskStalled", "lockd_disk_stalled == 1"),
 ];
 
 /// The metrics that those rules read, beside `up`.
-const METRICS: [&str; 6] = [
+const METRICS: [&str; 7] = [
     "lockd_answers",
     "lockd_in_sync",
     "lockd_peer_in_sync",
     "lockd_peer_reachable",
     "lockd_role",
+    "lockd_unconfirmed",
     "lockd_disk_stalled",
 ];
 
@@ -140,7 +142,11 @@ impl Scrape {
         if count("primary") > 1 {
             alerts.insert("LockdTwoPrimaries".to_owned());
         }
-        if count("primary") + count("leader") == 0 {
+        let unconfirmed = || self.select("lockd_unconfirmed", true);
+        let has_primary = roles()
+            .filter(|it| it.labels.contains("primary"))
+            .any(|primary| unconfirmed().all(|it| it.instance != primary.instance));
+        if !has_primary && count("leader") == 0 {
             alerts.insert("LockdNobodyLeads".to_owned());
         }
         alerts

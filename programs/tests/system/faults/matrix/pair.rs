@@ -1,7 +1,10 @@
 //! The failures of a pair, from `docs/pair-failures.md`. Its leader is the primary, and its
 //! follower the backup.
 
+use std::time::Duration;
+
 use lockservice::testkit::{Proxy, wait_until};
+use tokio::time::sleep;
 
 use super::WHOLE;
 use super::site::Site;
@@ -32,6 +35,13 @@ async fn crash_holder(site: &mut Site) {
     drop(holder);
 }
 
+/// The pause is longer than half of the peer timeout, so the primary notices it.
+async fn wake_only_the_primary(site: &mut Site) {
+    site.hang(&[Leader, Follower]);
+    sleep(Duration::from_secs(1)).await;
+    site.wake(Leader);
+}
+
 rows! {
     ROWS, ignored: false;
 
@@ -46,6 +56,20 @@ rows! {
     the_primary_hangs: "a server hangs, or its machine vanishes silently", Pair,
         async |site| site.hang(&[Leader]), PRIMARY_DOWN,
         Site::heal, REJOINED;
+
+    both_servers_hang: "both servers hang, in any order and for any time", Pair,
+        wake_only_the_primary,
+        Told {
+            serves: false,
+            verdict: "the server that replies does NOT serve",
+            details: &["resume it"],
+            blamed: &[Follower],
+            page: (Leader, None),
+            alerts: &["LockdDown {F}", "LockdNotWhole {F}", "LockdNobodyLeads"],
+            logs: &[(Leader, "WARN*its peer does not answer")],
+            ..PRIMARY_DOWN
+        },
+        Site::heal, &[(Leader, "has kept its state")];
 
     a_client_cannot_reach_the_primary: "a client cannot reach one of the servers", Pair,
         async |site| site.set_client_path(Leader, false),

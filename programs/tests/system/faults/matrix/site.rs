@@ -228,6 +228,11 @@ impl Site {
         }
     }
 
+    pub(super) fn wake(&mut self, who: Who) {
+        self.process(who).wake();
+        self.server(who).is_hung = false;
+    }
+
     /// Gives a server that does not run another address.
     pub(super) fn relocate(&mut self, who: Who) {
         let number = self.number(who);

@@ -90,6 +90,13 @@ fn check(before: &Summary, core: &Core<Caller>, now: Now, effects: &[Effect<Call
         core.solo.is_none() || !core.has_partner(),
         "the record of a split brain must end with the join"
     );
+    assert!(
+        after.role != Some(RoleName::Backup)
+            || !core.detector.is_unconfirmed()
+            || after.probe.is_some()
+            || after.close.is_none(),
+        "an unconfirmed backup must probe, however much its stream carries"
+    );
     let is_ack = |it: &_| matches!(it, Effect::FrameAnswer(FrameAnswer::Ack { .. }));
     if before.role != after.role || effects.iter().any(is_ack) {
         let silence = core.detector.silence(now);

@@ -6,7 +6,7 @@ use super::unplugged::{INSTANT, YES};
 use super::world::{PEER_TIMEOUT, World};
 use super::{A, B};
 use crate::service::{Refusal, Request, RoleName};
-use crate::types::{ClientId, ServerId, SessionId};
+use crate::types::{ClientId, ServerId, SessionId, Token};
 
 const WAIT: Duration = Duration::from_secs(5);
 
@@ -47,6 +47,14 @@ fn a_new_pair_opens_no_session_for_five_seconds_and_tells_old_ones_at_once() {
         assert_eq!(world.answer(server, renewal), Err(Refusal::UnknownSession));
         assert_opens_at(&mut world, server, WAIT);
     }
+}
+
+#[test]
+fn a_command_that_needs_no_session_does_not_end_the_wait() {
+    let mut world = formed();
+    let raise = Request::RaiseTokens { above: Token(7) };
+    world.answer(A, raise).expect("raised");
+    assert_opens_at(&mut world, A, WAIT);
 }
 
 #[test]

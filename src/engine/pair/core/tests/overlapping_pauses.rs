@@ -1,6 +1,6 @@
 //! Both servers are paused, and one wakes up first: the traces of a stranded server (rule M8).
 
-use super::unplugged::{NO, YES};
+use super::unplugged::{NO, YES, is_probe};
 use super::world::{Client, Envelope, Message, PEER_TIMEOUT, World};
 use super::{A, B};
 use crate::engine::pair::core::Event;
@@ -44,6 +44,17 @@ fn m8_silence_does_not_make_an_unconfirmed_server_drop_its_state() {
         assert_eq!(world.answer(first, client.lock("x")), NO);
         assert_eq!(world.answer(first, client.lock("y")), YES);
     }
+}
+
+#[test]
+fn m8_a_stranded_backup_probes_on_if_its_stream_returns_before_the_answer() {
+    let (mut world, _) = woken(B);
+    world.run(PEER_TIMEOUT * 3 / 2);
+    world.wake(A);
+    world.run_but(PEER_TIMEOUT * 3 / 4, |it| is_probe(it) && it.from == B);
+    world.run(PEER_TIMEOUT);
+    assert!(!world.status(B).unconfirmed);
+    world.assert_whole(A);
 }
 
 #[test]
