@@ -159,13 +159,15 @@ impl Machine {
         std::mem::take(&mut grants.unlogged)
     }
 
-    /// Becomes the later state `machine`. The history stays, with a gap up to that state.
-    pub fn replace_state(&mut self, mut machine: Self) {
+    /// Becomes the later state `machine`, and returns the earlier one. The history stays, with a
+    /// gap up to the later state.
+    #[expect(clippy::return_self_not_must_use, reason = "it may just be dropped")]
+    pub fn replace_state(&mut self, mut machine: Self) -> Self {
         machine.history.0 = self.history.0.take();
         if let Some(grants) = &mut machine.history.0 {
             grants.skip_to(machine.op, machine.clock);
         }
-        *self = machine;
+        std::mem::replace(self, machine)
     }
 
     /// Returns a page of the history.

@@ -301,10 +301,10 @@ impl Machine {
         let closed = self.clients.close(session, condition);
         if closed {
             let entries = self.sessions.close(session);
-            for entry in &entries {
+            for entry in entries.iter().flatten() {
                 self.leave(entry, |_| owner.clone(), end, step);
             }
-            for EntryRef { name, .. } in &entries {
+            for EntryRef { name, .. } in entries.iter().flatten() {
                 self.grant_and_notify(name, step);
             }
         }

@@ -248,15 +248,17 @@ impl Retentions {
     /// others end late, as after a failover.
     pub(super) fn checkpoint(&self, now: Now, machine: &Machine) -> Vec<Command> {
         let changing = self.changing(machine);
-        let mut running: Vec<_> = self.timers.iter().collect();
-        running.retain(|(token, it)| now < it.ends && !changing.contains(token));
+        let mut running = Vec::with_capacity(self.timers.len());
+        for (token, timer) in &self.timers {
+            if now < timer.ends && !changing.contains(token) {
+                running.push((timer.record.is_some(), timer.ends, *token));
+            }
+        }
         if running.len() > MAX_CHECKPOINTED {
-            running.select_nth_unstable_by_key(MAX_CHECKPOINTED, |(token, timer)| {
-                (timer.record.is_some(), timer.ends, **token)
-            });
+            running.select_nth_unstable(MAX_CHECKPOINTED);
             running.truncate(MAX_CHECKPOINTED);
         }
-        let elapse = |(token, timer): (&Token, &RetentionTimer)| timer.elapse(*token, now);
+        let elapse = |(_, _, token)| self.timers[&token].elapse(token, now);
         running.into_iter().map(elapse).collect()
     }
 

@@ -120,10 +120,10 @@ async fn an_import_takes_each_lock_as_it_was_and_only_once() {
         assert_eq!(site.sh(&format!("{IMPORT} 2>&1")), first);
         assert_eq!(site.sh(&format!("{IMPORT} 2>&1")), again);
 
-        let (saved, had_left) = kept(site.json("cat saved.json"));
-        let (imported, has_left) = kept(site.json("lockc backup -"));
+        let (saved, before) = kept(site.json("cat saved.json"));
+        let (imported, after) = kept(site.json("lockc backup -"));
         assert_eq!(imported, saved);
-        for (had, has) in had_left.into_iter().zip(has_left) {
+        for (had, has) in before.into_iter().zip(after) {
             assert!(had.abs_diff(has) < 120, "{had} s, then {has} s");
         }
         site.sh("lockc run -n -E 0 --once v2 --remember 1d app/job -- false");

@@ -229,6 +229,7 @@ fn frame_lost(f: &mut fmt::Formatter<'_>, bytes: usize) -> fmt::Result {
 }
 
 impl fmt::Display for Event {
+    #[expect(clippy::too_many_lines, reason = "it has one arm for each event")]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Formed { view } => write!(

@@ -2,6 +2,7 @@
 //! state, and it builds and installs snapshots.
 
 use std::io;
+use std::mem::take;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
@@ -9,6 +10,7 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine, S
 use openraft::type_config::alias::SnapshotOf;
 use openraft::{EntryPayload, StoredMembership};
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::yield_now;
 
 use super::read_ahead::read_ahead;
 use super::types::{RaftLogId, RaftMembership, RaftSnapshotMeta, Types, body_of};
@@ -22,6 +24,10 @@ use crate::types::Term;
 
 /// How many entries to send to the driver at a time. More would delay its other messages.
 const ENTRIES_AT_A_TIME: usize = 256;
+
+/// After this many bytes of entries, the driver applies them, and other tasks run. 64 KiB: about a
+/// thousand commands, so that a member that replays its log still answers heartbeats and probes.
+const BYTES_AT_A_TIME: usize = 64 * 1024;
 
 type RaftSnapshot = SnapshotOf<Types, SnapshotFile>;
 
@@ -82,16 +88,24 @@ impl RaftStateMachine<Types> for StateMachine {
         S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + Send,
     {
         let mut entries = entries.chunks(ENTRIES_AT_A_TIME);
+        let mut bytes = 0;
         while let Some(chunk) = entries.next().await {
             let mut committed = Vec::with_capacity(chunk.len());
             for entry in chunk {
+                if bytes >= BYTES_AT_A_TIME {
+                    bytes = 0;
+                    self.tell(FromLog::Committed(take(&mut committed))).await?;
+                    yield_now().await;
+                }
                 let (entry, responder) = entry?;
                 self.applied = Some(entry.log_id);
                 if let EntryPayload::Membership(membership) = &entry.payload {
                     let at = Some(entry.log_id);
                     self.membership = StoredMembership::new(at, membership.clone());
                 }
-                committed.push((Term(entry.log_id.leader_id.term), body_of(&entry)));
+                let body = body_of(&entry);
+                bytes += body.len();
+                committed.push((Term(entry.log_id.leader_id.term), body));
                 if let Some(responder) = responder {
                     responder.send(());
                 }

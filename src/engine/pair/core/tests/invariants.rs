@@ -112,6 +112,10 @@ fn check(before: &Summary, core: &Core<Caller>, now: Now, effects: &[Effect<Call
     if after.leads() && !before.leads() {
         assert!(effects.contains(&Effect::AbandonRelays), "{effects:?}");
     }
+    if before.role != Some(RoleName::Starting) && core.machine().is_none() {
+        let is_disposal = |it: &_| matches!(it, Effect::Dispose(_));
+        assert!(effects.iter().any(is_disposal), "the core frees no state");
+    }
     check_role_event(core, effects);
 }
 

@@ -373,7 +373,7 @@ impl World {
             Effect::DialIsolationAddresses { probe, pause } => {
                 self.dials[me.index()] = Some((probe, self.now + pause));
             }
-            Effect::AbandonRelays => {}
+            Effect::AbandonRelays | Effect::Dispose(_) => {}
             Effect::Event(event) => self.hosts[me.index()].events.push(event),
         }
     }

@@ -375,7 +375,9 @@ fn named_effect(effect: Effect<Caller>, names: &InUse, core: &Servant) -> Option
             let (_, caller) = core.relays.callers().find(|(id, _)| *id == relay)?;
             NamedEffect::Relay(*caller, Rc::new(request))
         }
-        Effect::AbandonRelays | Effect::DialIsolationAddresses { .. } => return None,
+        Effect::AbandonRelays | Effect::Dispose(_) | Effect::DialIsolationAddresses { .. } => {
+            return None;
+        }
         Effect::Event(event) => NamedEffect::Event(event),
     })
 }
