@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
+use lockservice::internals::config::MAX_SESSION_ENTRIES;
 use lockservice::{Clerk, LockGuard, Once};
 use tokio::task::JoinSet;
 
@@ -18,6 +19,8 @@ pub(super) const LOCK: &str = "sweep/0000000";
 
 /// The hold limit, and the time for which a job is remembered.
 pub(super) const DAY: Duration = Duration::from_hours(24);
+
+pub(super) const LARGEST_SESSION: usize = MAX_SESSION_ENTRIES.get() as usize;
 
 pub(super) fn names(count: usize) -> impl Iterator<Item = String> {
     (0..count).map(|number| format!("{PREFIX}{number:07}"))
@@ -72,9 +75,9 @@ pub(super) enum Feature {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum State {
     Empty,
-    /// One session holds that many locks.
+    /// As few sessions as possible hold that many locks.
     Locks,
-    /// It holds all but the last.
+    /// One session holds all but the last.
     AllButOne,
     /// It has that many shared holds of one lock.
     Holders,
@@ -87,8 +90,8 @@ pub(super) enum State {
 
 /// The features that each state has, with a usual size, ten times that, and the largest one.
 ///
-/// The manual states no limit for one client, so those sizes end near `--max-calls`. The others end
-/// at half of `--max-locks`, at `--max-clients`, or at the size of the history.
+/// The sizes of one client end near `--max-calls`. The others end at half of `--max-locks`, at
+/// `--max-clients`, or at the size of the history.
 pub(super) const TABLE: &[(State, [usize; 3], &[Feature])] = {
     use Feature::{
         All, AllAtMost, Any, Backup, DeadlocksPage, Export, History, Hold, Jobs, JobsPage, List,
@@ -133,7 +136,7 @@ impl State {
         let mut waiters = JoinSet::new();
         let guards = match self {
             Self::Empty => Vec::new(),
-            Self::Locks => hold(&clerk, names(size)).await,
+            Self::Locks => hold_in_sessions(deployment, size).await,
             Self::AllButOne => hold(&clerk, names(size - 1)).await,
             Self::Holders => {
                 let share = async |_| clerk.request(LOCK).shared().acquire().await;
@@ -193,6 +196,15 @@ async fn partition(
         (status.waiters == ((REPLICAS - 1) * size) as u64).then_some(())
     })
     .await;
+    guards
+}
+
+async fn hold_in_sessions(deployment: &Deployment, size: usize) -> Vec<LockGuard> {
+    let mut guards = Vec::new();
+    while guards.len() < size {
+        let names = names(size).skip(guards.len()).take(LARGEST_SESSION);
+        guards.extend(hold(&deployment.clerk().await, names).await);
+    }
     guards
 }
 

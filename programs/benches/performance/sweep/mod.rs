@@ -6,6 +6,7 @@
 mod backups;
 mod client;
 mod contention;
+mod crowd;
 mod events;
 mod features;
 mod http;
@@ -39,6 +40,9 @@ pub(crate) struct Options {
     /// The numbers of items in `sizes` [default: three for each feature]
     #[arg(long, value_delimiter = ',')]
     items: Vec<usize>,
+    /// The states of `events` [default: all]
+    #[arg(long, value_delimiter = ',')]
+    state: Vec<events::FullState>,
     /// An interpreter that has the Python package
     #[arg(long, value_name = "FILE", default_value = "python3")]
     python: PathBuf,

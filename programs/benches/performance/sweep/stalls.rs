@@ -13,8 +13,8 @@ use crate::deployment::Deployment;
 
 const INTERVAL: Duration = Duration::from_millis(10);
 
-/// A longer step is out of line.
-pub(super) const LONGEST_STEP: Duration = Duration::from_millis(250);
+/// A longer step is out of line. On a machine three times as slow, it still causes no failover.
+pub(super) const LONGEST_STEP: Duration = Duration::from_millis(100);
 
 /// Probes all servers from a thread of its own, so that the load in this process delays no probe.
 pub(super) struct StallMeter {
@@ -46,7 +46,7 @@ impl StallMeter {
     }
 }
 
-/// A server that is down refuses the connection at once, and so counts as no stall.
+/// Only answers count. A server that exits closes its connections after it has freed its memory.
 async fn slowest_probe(address: &str, stop: &CancellationToken) -> Duration {
     let mut slowest = Duration::ZERO;
     let mut connection = None;
@@ -55,15 +55,12 @@ async fn slowest_probe(address: &str, stop: &CancellationToken) -> Duration {
         if connection.is_none() {
             connection = Connection::open(address).await.ok();
         }
-        if let Some(open) = &mut connection
-            && !open
-                .ask(Request::new("GET /livez"))
-                .await
-                .is_ok_and(|it| it.status == 200)
-        {
-            connection = None;
+        if let Some(open) = &mut connection {
+            match open.ask(Request::new("GET /livez")).await {
+                Ok(_) => slowest = slowest.max(asked.elapsed()),
+                Err(_) => connection = None,
+            }
         }
-        slowest = slowest.max(asked.elapsed());
         sleep(INTERVAL).await;
     }
     slowest
