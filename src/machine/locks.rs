@@ -126,6 +126,18 @@ impl Locks {
         }
     }
 
+    /// Prepares the removal of that many queue entries. [`Self::free_room`] must follow, and visits
+    /// each shard, which only many removals are worth.
+    pub(super) const fn keep_room(&mut self, removals: usize) {
+        if removals >= SHARDS {
+            self.table.keep_room();
+        }
+    }
+
+    pub(super) fn free_room(&mut self) {
+        self.table.free_room();
+    }
+
     pub(super) fn is_held(&self, name: &LockName) -> bool {
         self.entry(name).is_some()
     }

@@ -301,12 +301,14 @@ impl Machine {
         let closed = self.clients.close(session, condition);
         if closed {
             let entries = self.sessions.close(session);
-            for entry in entries.iter().flatten() {
+            self.locks.keep_room(entries.len());
+            for entry in &entries {
                 self.leave(entry, |_| owner.clone(), end, step);
             }
-            for EntryRef { name, .. } in entries.iter().flatten() {
-                self.grant_and_notify(name, step);
+            for EntryRef { name, .. } in entries {
+                self.grant_and_notify(&name, step);
             }
+            self.locks.free_room();
         }
         Outcome::Dropped(closed)
     }

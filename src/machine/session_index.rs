@@ -12,9 +12,6 @@ use crate::types::{LockName, Seq, SessionId};
 /// The number of shards, as in the client table.
 const SHARDS: usize = if cfg!(test) { 4 } else { 1024 };
 
-/// See [`SessionIndex::close`]. 1,024: their ends free fewer blocks than one allocation sorts.
-const ENTRIES_IN_PART: usize = 1_024;
-
 /// The queue entries of all sessions.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct SessionIndex {
@@ -115,17 +112,10 @@ impl SessionIndex {
     }
 
     /// Removes all queue entries of a session, in the order of their calls.
-    ///
-    /// They come in parts because of glibc's allocator, which sorts freed memory only when it
-    /// allocates, 10,000 blocks each time. With one allocation for each session, millions of blocks
-    /// would pile up, until a later step allocated often and sorted them all, for over a second.
-    pub(super) fn close(&mut self, session: SessionId) -> Vec<Vec<EntryRef>> {
+    pub(super) fn close(&mut self, session: SessionId) -> Vec<EntryRef> {
         let entry = self.table.remove(at(session), &session);
-        let mut entries = entry.unwrap_or_default().entries.into_values();
-        let parts = 0..entries.len().div_ceil(ENTRIES_IN_PART);
-        parts
-            .map(|_| entries.by_ref().take(ENTRIES_IN_PART).collect())
-            .collect()
+        let entries = entry.unwrap_or_default().entries;
+        entries.into_values().collect()
     }
 
     /// The queue entries of a session from the call `from` on, in the order of their calls.

@@ -26,6 +26,8 @@ pub(super) struct Slot(pub(super) u64);
 pub(super) struct Table<K: Hash + Eq, V> {
     shards: Box<[Arc<Shard<K, V>>]>,
     len: u64,
+    /// Set from [`Self::keep_room`] to [`Self::free_room`], which are in one command.
+    keeps_room: bool,
 }
 
 impl<K: Hash + Eq + Clone, V: Clone> Table<K, V> {
@@ -35,6 +37,7 @@ impl<K: Hash + Eq + Clone, V: Clone> Table<K, V> {
         Self {
             shards: vec![Arc::default(); shards].into_boxed_slice(),
             len: 0,
+            keeps_room: false,
         }
     }
 
@@ -87,9 +90,27 @@ impl<K: Hash + Eq + Clone, V: Clone> Table<K, V> {
         }
         let shard = Arc::make_mut(shard);
         let value = shard.swap_remove(key)?;
-        free_room(shard);
+        if !self.keeps_room {
+            free_room(shard);
+        }
         self.len -= 1;
         Some(value)
+    }
+
+    /// Lets no removal shrink a shard until [`Self::free_room`].
+    ///
+    /// Shrinking allocates, and glibc's allocator then sorts the blocks that were freed. Between
+    /// many removals it would sort the same growing blocks again and again, for about a second.
+    pub(super) const fn keep_room(&mut self) {
+        self.keeps_room = true;
+    }
+
+    /// Shrinks the shards that the removals since [`Self::keep_room`] have left too large.
+    pub(super) fn free_room(&mut self) {
+        if std::mem::take(&mut self.keeps_room) {
+            let unshared = self.shards.iter_mut().filter_map(Arc::get_mut);
+            unshared.for_each(free_room);
+        }
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
@@ -240,6 +261,20 @@ mod tests {
         }
         assert_eq!(table.len(), 0);
         assert!(room(&table) <= SHARDS * 2 * SMALL, "{}", room(&table));
+    }
+
+    #[test]
+    fn a_table_that_keeps_its_room_frees_it_afterwards() {
+        let mut table = filled(1_000);
+        let before = room(&table);
+        table.keep_room();
+        for key in 0..1_000 {
+            table.remove(Slot(key), &key);
+        }
+        assert_eq!(room(&table), before);
+        table.free_room();
+        assert_eq!(room(&table), 0);
+        assert!(table == Table::new(SHARDS));
     }
 
     #[test]
