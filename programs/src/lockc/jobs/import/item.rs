@@ -131,7 +131,8 @@ async fn restore_retained(
             }
             continue;
         }
-        let (attributes, holder) = (saved.attributes.clone(), saved.session_name.clone());
+        let attributes = saved.attributes.clone();
+        let holder = saved.session_name.clone();
         let restored = clerk.restore_retained(name, saved.mode, attributes, left, holder);
         if !restored.await? {
             return Ok(Outcome::InUse);
