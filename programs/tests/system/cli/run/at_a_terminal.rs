@@ -9,7 +9,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use super::fixture::{FROM_A_TERMINAL, is_stopped};
+use super::fixture::{FROM_A_TERMINAL, is_continued, is_stopped};
 use crate::support::fixture::Fixture;
 use crate::support::lockc::LOCKC;
 use crate::support::missing_namespaces;
@@ -225,14 +225,16 @@ async fn ctrl_c_and_ctrl_z_reach_a_command_under_two_locks() {
         shell
             .runs_under(
                 &nested(),
-                &format!("echo re\"\"ady; {first} exec sleep 1000"),
+                &format!("echo pi\"\"d $$. re\"\"ady; {first} exec sleep 1000"),
             )
             .await;
+        shell.shows("pid ").await;
+        let command = shell.shows(".").await;
         shell.does(first).await;
         shell.suspends().await;
         shell.types("fg\n").await;
-        shell.shows("fg").await;
-        shell.shows(LOCKC).await;
+        // The shell names the job before it hands the terminal over, and would get Ctrl-C itself.
+        is_continued(&command).await;
         shell.types(CTRL_C).await;
         shell.has_code(130).await;
     }

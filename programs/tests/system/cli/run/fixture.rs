@@ -159,6 +159,16 @@ pub(crate) async fn is_stopped(number: &str) {
     .await;
 }
 
+/// Waits until the process with this number is not stopped.
+pub(crate) async fn is_continued(number: &str) {
+    let number = number.parse().expect("a number");
+    let process = Pid::from_raw(number).expect("not zero");
+    wait_until("it is continued", TIMEOUT, async || {
+        stat(process).is_some_and(|(state, _)| state != 'T')
+    })
+    .await;
+}
+
 /// Returns the state (`T`: stopped, `Z`: ended) and the parent of a process.
 fn stat(process: Pid) -> Option<(char, i32)> {
     let stat = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
