@@ -69,6 +69,33 @@ groups:
             drops what only it has done. Reconnect them. If you cannot, stop the one that clients
             have not used.
 
+      - alert: LockdTwoClusters
+        expr: count by (job, namespace) (group by (job, namespace, id) (lockd_cluster_info)) > 1
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: The servers belong to different clusters
+          description: >-
+            Each cluster that serves may grant the same lock. `lockc status` names the cluster of
+            each server. See "Two clusters" in the manual.
+
+      # An id that is less than an hour old, while the last day has seen another one.
+      - alert: LockdClusterChanged
+        expr: |
+          group by (job, namespace) (
+            group by (job, namespace, id) (lockd_cluster_info)
+            unless group by (job, namespace, id) (max_over_time(lockd_cluster_info[1d] offset 1h))
+          )
+          and count by (job, namespace) (
+            group by (job, namespace, id) (max_over_time(lockd_cluster_info[1d]))
+          ) > 1
+        labels: { severity: critical }
+        annotations:
+          summary: The servers have lost their state, or were restored
+          description: >-
+            Unless you have restored them, all locks have ended, and jobs that were done or paused
+            run again. Stop the clients, and keep the earlier backups.
+
       - alert: LockdIsolationAddressDown
         expr: lockd_isolation_address_up == 0
         for: 5m

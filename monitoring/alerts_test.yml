@@ -378,3 +378,32 @@ tests:
           - { labels: '{alertname="LockdSlowDisk"}', value: 1 }
           - { labels: '{alertname="LockdSlowReplication"}', value: 1 }
           - { labels: '{alertname="LockdClockSkew"}', value: 2 }
+
+  - name: a second cluster beside the first, and one in its place
+    interval: 1m
+    input_series:
+      - { series: 'lockd_cluster_info{namespace="two", instance="a", id="1"}', values: "1x200" }
+      - series: 'lockd_cluster_info{namespace="two", instance="b", id="2"}'
+        values: "_x90 1x110"
+      - series: 'lockd_cluster_info{namespace="lost", instance="a", id="3"}'
+        values: "1x10 stale"
+      - series: 'lockd_cluster_info{namespace="lost", instance="a", id="4"}'
+        values: "_x90 1x110"
+      - series: 'lockd_cluster_info{namespace="new", instance="a", id="5"}'
+        values: "_x90 1x110"
+      - series: 'lockd_cluster_info{namespace="new", instance="b", id="5"}'
+        values: "_x95 1x105"
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname=~".*Cluster.*"}) or vector(0)'
+        eval_time: 80m
+        exp_samples: [{ labels: "{}", value: 0 }]
+      - expr: 'count by (alertname, namespace) (ALERTS{alertname=~".*Cluster.*"})'
+        eval_time: 140m
+        exp_samples:
+          - { labels: '{alertname="LockdTwoClusters", namespace="two"}', value: 1 }
+          - { labels: '{alertname="LockdClusterChanged", namespace="two"}', value: 1 }
+          - { labels: '{alertname="LockdClusterChanged", namespace="lost"}', value: 1 }
+      - expr: 'count by (alertname, namespace) (ALERTS{alertname=~".*Cluster.*"})'
+        eval_time: 160m
+        exp_samples:
+          - { labels: '{alertname="LockdTwoClusters", namespace="two"}', value: 1 }

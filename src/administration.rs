@@ -6,6 +6,7 @@
 mod client;
 mod command;
 mod form;
+mod other_cluster;
 mod search;
 
 use std::collections::BTreeMap;
@@ -16,6 +17,7 @@ pub use self::client::{Client, connect};
 pub(crate) use self::client::{ReachError, check_advertised, describe, find};
 pub use self::command::{Command, CommandError};
 pub use self::form::{FormError, Survey, form};
+pub use self::other_cluster::{ListedServers, OtherCluster};
 use crate::service::{Refusal, kinds};
 use crate::transport::Addr;
 use crate::types::{ClusterId, MemberId, OpNumber, Term};

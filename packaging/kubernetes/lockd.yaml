@@ -1,5 +1,5 @@
 # A cluster of three. It needs the secret lockd-tls and cluster/rollout-policy.yaml: see
-# docs/kubernetes.md.
+# docs/kubernetes.md. After the first apply, `lockc members init` forms the cluster.
 
 # For clients: LOCK_SERVERS=lockservice:5100 reaches a member that is ready.
 apiVersion: v1
@@ -40,7 +40,7 @@ metadata:
 spec:
   serviceName: lockd
   replicas: 3
-  podManagementPolicy: Parallel # the bootstrap needs all members
+  podManagementPolicy: Parallel # no member is ready before the others run
   # The default is RollingUpdate, which cluster/rollout-policy.yaml pauses while a member is down.
   # Naming the type would drop the default partition, and a deleted pod could come back outdated.
   updateStrategy: {}
@@ -67,7 +67,7 @@ spec:
       containers:
         - name: lockd
           image: lockservice:0.17.0 # built from packaging/Containerfile
-          args: [member, --bootstrap]
+          args: [member]
           env:
             - name: POD
               valueFrom: { fieldRef: { fieldPath: metadata.name } }

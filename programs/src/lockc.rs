@@ -12,6 +12,7 @@ mod health;
 mod jobs;
 mod latency;
 mod lazy_client;
+mod listing;
 mod locks;
 mod members;
 mod nesting;

@@ -21,7 +21,7 @@ use crate::records::{Success, split};
 use lockservice::internals::server::{HolderConflict, SavedHolder, SavedState};
 use lockservice::internals::types::Lifetime;
 use lockservice::internals::user_file::{FileError, FileKind};
-use lockservice::types::{ClientAddress, LockName, SessionName, Token, UnixTime};
+use lockservice::types::{ClientAddress, ClusterId, LockName, SessionName, Token, UnixTime};
 
 /// What an export loses by rounding down its date and the time left. A record must not end early.
 const ROUNDING_SECONDS: u64 = 2;
@@ -60,6 +60,8 @@ pub enum FormatError {
 pub struct SavedFile {
     /// A listing has none.
     date: Option<UnixTime>,
+    /// The id of the servers' cluster, if the file names it. The checksum does not cover it.
+    pub(crate) cluster: Option<String>,
     records: Vec<Success>,
     pub(crate) backup: Option<Backup>,
 }
@@ -82,6 +84,7 @@ struct Versioned {
 #[derive(Deserialize)]
 struct File {
     exported_at: Option<u64>,
+    cluster: Option<String>,
     records: Option<Vec<Success>>,
     locks: Option<Vec<ListedLock>>,
     /// The listings of the HTTP APIs look like that of `lockc ls`, but may be incomplete.
@@ -108,8 +111,13 @@ struct ListedHolder {
 }
 
 /// Formats an export or a backup, with a line for each lock.
-pub(crate) fn format(records: &[Success], backup: Option<&Backup>, now: UnixTime) -> String {
-    let mut text = format!("{{\"exported_at\":{}", now.0);
+pub(crate) fn format(
+    records: &[Success],
+    backup: Option<&Backup>,
+    cluster: ClusterId,
+    now: UnixTime,
+) -> String {
+    let mut text = format!("{{\"exported_at\":{},\"cluster\":\"{cluster}\"", now.0);
     if let Some(backup) = backup {
         write!(
             text,
@@ -189,6 +197,7 @@ impl SavedFile {
         };
         let saved = Self {
             date,
+            cluster: file.cluster,
             records,
             backup,
         };

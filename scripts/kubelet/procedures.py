@@ -76,7 +76,7 @@ def operate(site: Site) -> Iterator[str]:
     site.follow("lockc backup")
     [backup] = site.directory.glob("backup-*.json")
     assert "app/job" in backup.read_text()
-    site.follow("--dry-run &&", "--wait 10s", "for member in lockd-1 lockd-2")
+    site.follow("--dry-run &&", "--wait 30s", "for member in lockd-1 lockd-2")
     site.clients = []
     site.wait_until_whole()
     assert client.shell(job) == ""

@@ -7,6 +7,7 @@ import contextlib
 import json
 import time
 from concurrent.futures import ThreadPoolExecutor
+from itertools import chain
 from typing import Any
 
 from deployment import Deployment
@@ -57,6 +58,7 @@ class FirstYear:
             self.replace_by_a_new_machine,
             self.upgrade_and_roll_back,
             self.kill_all_servers,
+            self.back_up,
         ]:
             print(f"cluster: {procedure.__name__.replace('_', ' ')}", flush=True)
             procedure()
@@ -252,11 +254,28 @@ class FirstYear:
         self.operate("lockc run --once v1 --remember 1d db/migrate -- false")  # must not run
         assert "reports/demo" in self.operate("lockc jobs")
 
+    def back_up(self) -> None:
+        page = sections("backups.md")
+        _, copy, *_ = sections("access.md")["Write a policy"]
+        self.site.places["the backup machine"] = [self.holder]
+        self.site.follow(page["An identity for backups"])
+        self.site.follow([Block(copy.text.replace("lock-c", self.spare.name))])
+        self.reload()
+        script, crontab, check = page["An hourly backup"]
+        self.site.follow([script])
+        # The check cannot wait for the next hour.
+        self.holder.run(crontab.text.splitlines()[-1].split(maxsplit=5)[-1])
+        self.site.follow([check, *page["Verify a backup"], *page["Save the configuration"]])
+        [rehearsal] = page["Rehearse a restore"]
+        assert "db/migrate" in self.holder.run(rehearsal.text)
+
     def restore(self, source: str) -> None:
         """Restores the cluster beside its clients. That ends the worker, so it comes last."""
         print(f"cluster: restore from {source}", flush=True)
         chosen, *others = self.site.servers
         self.site.places |= {"the chosen server": [chosen], "each other server": others}
+        self.site.places["each server that is left"] = self.site.servers
+        self.spare.run("rm /etc/lockd/*")
         old = self.site.worker()
         self.operate("lockc lock jobs/paused; lockc backup backup.json")
         self.operate(f"scp backup.json root@{chosen.name}.example:/var/lib")
@@ -264,13 +283,14 @@ class FirstYear:
         self.holder.run(
             f"{LOAD_VARIABLES}; lockc run jobs/paused -- touch resumed &>/dev/null &", "app"
         )
-        for block in sections("backups.md")["Restore a cluster"]:
+        for block in chain(*sections("restore.md").values()):
             if "lockd restore" in block.text:
                 block.text = block.text.replace(SURVIVOR, source)
             self.site.follow([Block(block.text.replace("lock-c", self.spare.name))])
         self.site.leader()
         assert self.site.worker().token > old.token, "the worker has kept its old token"
         self.operate("lockc run --once v1 --remember 1d db/migrate -- false")  # must not run
+        self.operate("lockc run --once v42 --remember 1d db/migrate -- false")  # nor must this
         assert self.holder.run("[ ! -e resumed ] || echo ran", "app") == "", "a paused job has run"
         self.operate("lockc unlock jobs/paused")  # fails if it is free
         wait_until("the waiter runs", lambda: self.holder.run("rm --verbose resumed", "app"))

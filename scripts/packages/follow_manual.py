@@ -32,7 +32,7 @@ def main(engine: str, stack: contextlib.ExitStack) -> None:
         cable = pairs["Pull a cable"]
         page = {heading: [for_a_pair(it) for it in blocks] for heading, blocks in page.items()}
         page["Configuration"] = [configuration]
-        page["Start the servers"].append(status)
+        page["Initialize the cluster"] = [status]
         deployment.walk(page)
         deployment.pull_cables(cable)
         deployment.expect_that_a_cable_reveals_a_firewall(cable[-1])

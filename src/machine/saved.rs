@@ -185,10 +185,16 @@ impl SavedState {
         Ok(())
     }
 
-    /// When the state was saved, or last changed.
+    /// When the state was saved, or last changed. A cluster that nobody has used has no date.
     #[must_use]
-    pub const fn date(&self) -> UnixTime {
-        self.date
+    pub fn date(&self) -> Option<UnixTime> {
+        Some(self.date).filter(|it| *it != UnixTime::default())
+    }
+
+    /// The cluster of a state that a data directory had.
+    #[must_use]
+    pub fn cluster(&self) -> Option<ClusterId> {
+        Some(self.machine.cluster()).filter(|it| *it != ClusterId::default())
     }
 
     /// No token of the state is above this number.
@@ -216,12 +222,13 @@ impl SavedState {
     }
 
     /// Returns the first state of the new `cluster`, which starts no earlier than `start`, and
-    /// after the old holders have had `waited` to end.
+    /// after the old holders have had `waited` to end. Each of `pauses` is an unowned lock in it.
     pub(crate) fn into_machine(
         mut self,
         cluster: ClusterId,
         start: UnixTime,
         waited: Duration,
+        pauses: &[LockName],
     ) -> Machine {
         let floor = self.token_floor(start);
         // The holds are read first, because the end of a retention grants its lock to a waiter.
@@ -237,6 +244,9 @@ impl SavedState {
             let client = info.client;
             machine.apply(&Command::CloseSession { client, session }, ISSUER);
         }
+        for name in pauses {
+            machine.pause(name);
+        }
         machine.apply(&Command::RaiseTokens { above: Token(0) }, ISSUER);
         machine.apply(&Command::Clock { time: start }, ISSUER);
         // Sessions are numbered by op, so no new one gets the number of an old one either.
@@ -247,8 +257,8 @@ impl SavedState {
     /// A number above the tokens that the old servers may have granted after the state was saved.
     /// They used at most one for each microsecond, also if their tokens were ahead of the clock.
     fn token_floor(&self, start: UnixTime) -> OpNumber {
-        let age = UnixTime(start.0.saturating_sub(self.date.0));
-        let used = Token::floor_at(age.time());
+        let age = self.date().map_or(0, |date| start.0.saturating_sub(date.0));
+        let used = Token::floor_at(UnixTime(age).time());
         let floor = self.highest.0.saturating_add(used.0);
         OpNumber(floor.min(Token::MAX_RAISED.0))
     }
@@ -306,6 +316,17 @@ impl SavedState {
 }
 
 impl Machine {
+    /// Replaces the holders of `name` by an unowned lock. Only retentions hold locks any more.
+    fn pause(&mut self, name: &LockName) {
+        let held = self.retained.iter().filter(|(_, it)| it.name == *name);
+        let tokens: Vec<_> = held.map(|(token, _)| token).collect();
+        for token in tokens {
+            let left = Retention::default();
+            self.apply(&Command::Elapse { token, left }, ISSUER);
+        }
+        self.locks.lock(name, None);
+    }
+
     /// Retains a lock that its session still holds for its lease, unless it is retained for longer.
     fn retain_at_least(&mut self, token: Token, hold: Hold) {
         let earlier = self.retained.remove(token).map(|it| it.left);

@@ -48,7 +48,8 @@ pub enum Refusal {
     /// The server is a member of no cluster yet. This attempt was not executed.
     #[error(
         "the server belongs to no cluster yet: if the cluster exists, add the server with `lockc \
-         members add`; only for a new cluster run `lockc members init`"
+         members add`; if its data is lost, see `lockd restore --help`; only for a new cluster run \
+         `lockc members init`"
     )]
     NoCluster,
     /// The access policy of the server denies the request. This attempt was not executed.

@@ -188,6 +188,12 @@ pub struct ServerStatus {
     /// before may still work.
     #[serde(default)]
     pub opens_in: Option<Duration>,
+    /// The cluster that has taken the place of this member's, as after a restore. It has the
+    /// address of one of the members, and the others that this one reaches are no majority. For a
+    /// restored server, it is the cluster that serves at a listed address. A clerk whose list has
+    /// that cluster skips this server.
+    #[serde(default)]
+    pub displaced_by: Option<ClusterId>,
     /// When this process asked for the status, and when it had it.
     #[serde(skip)]
     pub(crate) exchange: Option<(Instant, Instant)>,
@@ -283,6 +289,7 @@ impl ServerStatus {
             data_fault: None,
             clock: None,
             opens_in: None,
+            displaced_by: None,
             exchange: None,
         }
     }

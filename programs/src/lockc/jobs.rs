@@ -15,8 +15,8 @@ use serde_json::to_string_pretty;
 
 use self::options::JobsCommand;
 pub(super) use self::options::JobsOptions;
-use super::backup::list_all;
 use super::lazy_client::{Failure, LazyClient};
+use super::listing::list_all;
 use super::schedule::Period;
 use super::successes::ended_successes;
 use super::{exit_after, print, print_either};
@@ -44,8 +44,8 @@ async fn execute(client: &mut LazyClient, options: JobsOptions) -> Result<Exit, 
     Ok(match options.command {
         None => list(&clerk, &options.prefix, options.json).await?,
         Some(JobsCommand::Check(options)) => check::check(&clerk, &options).await?,
-        Some(JobsCommand::Export { prefix }) => export(&clerk, &prefix).await?,
-        Some(JobsCommand::Import(options)) => import::import(&clerk, &options).await,
+        Some(JobsCommand::Export { prefix }) => export(client, &prefix).await?,
+        Some(JobsCommand::Import(options)) => import::import(client, &clerk, &options).await,
     })
 }
 
@@ -83,12 +83,12 @@ fn warn_of_mixed_forms(retained: &[Success]) {
 }
 
 /// Prints nothing until it has all records, so that a failure leaves no file that can be imported.
-async fn export(clerk: &Clerk, prefix: &str) -> Result<Exit, Failure> {
-    let locks = list_all(clerk, prefix).await?;
-    let records: Vec<_> = locks.iter().flat_map(Success::retained).collect();
+async fn export(client: &mut LazyClient, prefix: &str) -> Result<Exit, Failure> {
+    let listing = list_all(client, prefix).await?;
+    let records: Vec<_> = listing.locks.iter().flat_map(Success::retained).collect();
     if records.is_empty() {
         complain("lockc", &"warning: the servers have no record to export");
     }
-    let text = saved::format(&records, None, SystemTime::now().into());
+    let text = saved::format(&records, None, listing.cluster, listing.date);
     Ok(exit_after(print(&text).await, Exit::Yes))
 }

@@ -16,7 +16,7 @@ use lockservice::clerk::{
 use lockservice::inspect::LockChange;
 use lockservice::internals::service::Verb;
 use lockservice::transport::{Addr, Servers};
-use lockservice::types::LockName;
+use lockservice::types::{ClusterId, LockName};
 
 /// How much longer than the timeout a request waits for the clerk, whose own errors are more
 /// informative. Without this outer deadline, the time to connect would be added to the clerk's
@@ -48,6 +48,11 @@ pub(super) enum Failure {
          another identity, or for its own records, `lockc jobs export --prefix`"
     )]
     PartialView(String),
+    #[error(
+        "the servers have lost their state meanwhile, or were restored: they were cluster {0}, and \
+         now are {1}; nothing was saved, so keep the earlier files"
+    )]
+    StateLost(ClusterId, ClusterId),
 }
 
 impl<E> From<E> for Failure
@@ -114,7 +119,9 @@ impl Failure {
         let error = match self {
             Self::Clerk(error) => error,
             Self::PartialView(_) => return Exit::Denied,
-            Self::Unanswered(_) | Self::NotSeen(_) => return Exit::Unavailable,
+            Self::Unanswered(_) | Self::NotSeen(_) | Self::StateLost(..) => {
+                return Exit::Unavailable;
+            }
         };
         match error.unavailable() {
             Some(Unavailable::MixedClusters(_)) => return Exit::Usage,

@@ -26,6 +26,8 @@ const MAX_BALANCED_DIALS: usize = 32;
 pub(super) enum Wait {
     WholeTimeout,
     Briefly,
+    /// Like `Briefly`, but not at all once the leader has replied.
+    ForLeader,
 }
 
 /// Returns a report for each given server, in order, and then for each other member. For a single
@@ -46,7 +48,7 @@ pub(super) async fn survey(cluster: &Cluster, timeout: Duration, wait: Wait) -> 
     let mut deadline = begun + timeout;
     while let Ok(Some((addr, status))) = timeout_at(deadline, running.next()).await {
         if let Ok(status) = &status {
-            if wait == Wait::Briefly {
+            if wait != Wait::WholeTimeout {
                 deadline = deadline.min(Instant::now() + begun.elapsed() * 2 + GRACE);
             }
             let may_balance =
@@ -54,6 +56,9 @@ pub(super) async fn survey(cluster: &Cluster, timeout: Duration, wait: Wait) -> 
             if may_balance && survey.replies.len() < MAX_BALANCED_DIALS {
                 running.push(ask(addr.clone()));
             }
+        }
+        if wait == Wait::ForLeader && status.as_ref().is_ok_and(is_leader) {
+            return vec![ServerReport::new(ServerId::A, addr, status)];
         }
         survey.replies.push((addr, status));
         let mut missing = survey.rows();
@@ -73,6 +78,17 @@ pub(super) async fn survey(cluster: &Cluster, timeout: Duration, wait: Wait) -> 
     let mut reports: Vec<_> = ids.zip(survey.rows()).map(report).collect();
     recheck(&cluster.network, &mut reports, timeout.min(GRACE)).await;
     reports
+}
+
+const fn is_leader(status: &ServerStatus) -> bool {
+    status.role.leads() && !status.unconfirmed
+}
+
+/// The status of the leader. If that has not replied, the one of the server that knows the most.
+pub(super) fn leading(reports: &[ServerReport]) -> Option<&ServerStatus> {
+    let servers = reports.iter().filter_map(|it| it.status.as_ref().ok());
+    let servers = servers.filter(|it| it.displaced_by.is_none());
+    servers.max_by_key(|it| (is_leader(it), it.highest_token))
 }
 
 struct Survey<'a> {

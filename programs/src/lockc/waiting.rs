@@ -130,9 +130,7 @@ fn held_by(lock: &LockInfo, now: SystemTime) -> Option<String> {
     if first.is_left {
         let more = first.retained_for.unwrap_or_default().as_secs();
         let more = humantime::format_duration(Duration::from_secs(more));
-        return Some(format!(
-            "is kept for {more} more, though its holder has ended"
-        ));
+        return Some(format!("is retained for {more} more"));
     }
     let mut text = format!("is held by {}", HolderName(first));
     let others = lock.holders().count() - 1;

@@ -12,7 +12,7 @@ use rustix::fs::{Access, access};
 use rustix::io::Errno;
 
 use self::listeners::{SharedAddress, check_distinct, local};
-use self::others::{Others, data_fault};
+use self::others::{Others, check_only_cluster, data_fault};
 use super::args::{Cli, ServerOptions, TrustError};
 use super::loopback::{LOOK_UP_TIMEOUT, LoopbackError, check_listed, check_peer_reach};
 use super::reload::TrustFiles;
@@ -22,6 +22,7 @@ use crate::escape::escaped;
 use crate::exit::{Exit, block_on, complain};
 use crate::output::answer;
 use crate::units;
+use lockservice::internals::administration::OtherCluster;
 use lockservice::internals::server::DataDirState;
 use lockservice::internals::server::MemberOptions;
 use lockservice::server::BindError;
@@ -54,6 +55,8 @@ enum CheckError {
     InNewDataDir(PathBuf),
     #[error("at the server that runs here, {0}")]
     DataFault(String),
+    #[error("this server was restored, and {0}")]
+    Restored(#[from] OtherCluster),
     #[error("cannot write the {log} log to {}: {source}", .path.display())]
     Log {
         log: &'static str,
@@ -115,8 +118,10 @@ async fn check(cli: &Cli, server: &ServerOptions, trust: &TrustFiles) -> Result<
             if let Some(fault) = data_fault(options, trust).await {
                 return Err(CheckError::DataFault(fault));
             }
-            if options.check()? == DataDirState::New {
-                check_stays_empty(cli, options)?;
+            match options.check()? {
+                DataDirState::New => check_stays_empty(cli, options)?,
+                DataDirState::Restored(own) => check_only_cluster(options, trust, own).await?,
+                DataDirState::WithoutCluster | DataDirState::InCluster => {}
             }
             &options.listen
         }

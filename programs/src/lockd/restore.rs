@@ -3,16 +3,15 @@
 //! The old holders' leases run from their last renewal, so the wait begins once no old server
 //! answers. The state is written during the wait, and a server can start only after it.
 
-mod old_servers;
 mod source;
 
 use std::fmt::Write as _;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use humantime::format_duration;
 use tokio::time::{Instant, sleep};
 
-use self::old_servers::{OldServerError, check_gone};
 use self::source::{ReadError, Source};
 use super::args::{Cli, RestoreArgs, ServerOptions};
 use super::{hint, prepare};
@@ -22,18 +21,20 @@ use crate::exit::{Exit, block_on, complain};
 use crate::output::answer;
 use crate::progress::Progress;
 use crate::units;
+use lockservice::internals::administration::{ListedServers, OtherCluster};
 use lockservice::internals::server::MemberOptions;
 use lockservice::internals::server::{PendingRestore, RestorePlan, TargetError};
 use lockservice::server::BindError;
-use lockservice::transport::Addr;
-use lockservice::types::ClusterId;
+use lockservice::transport::{Addr, SystemNetwork};
+use lockservice::types::{ClusterId, LockName};
 
 /// How often the progress of the wait is drawn.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
-const NO_WAIT: &str = "--wait is required: give the longest lease that a client uses, which is \
-                       10s by default. It must cover tickets and --at-least too, unless the source \
-                       is a data directory that is up to date";
+const NO_WAIT: &str = "--wait is required: give the longest lease that a client uses. The default \
+                       lease is 10s for a client library and `lockc run`, 30s for an HTTP session, \
+                       and 10m for a ticket. To wait less, name the locks that have a longer lease \
+                       or --at-least in --pause. A data directory that is up to date needs neither";
 
 /// Why a restore has not finished.
 #[derive(Debug, thiserror::Error)]
@@ -45,7 +46,7 @@ enum RestoreError {
     #[error("{0}{hint}", hint = hint(.0))]
     Address(#[from] BindError),
     #[error(transparent)]
-    OldServer(#[from] OldServerError),
+    OldServer(#[from] OtherCluster),
     #[error(transparent)]
     Target(#[from] TargetError),
 }
@@ -70,7 +71,7 @@ async fn execute(cli: &Cli, args: &RestoreArgs) -> Result<Exit, RestoreError> {
         return Err(RestoreError::NoWait);
     }
     let source = Source::read(&args.sources)?;
-    let described = answer::write(source.describe(args.wait, SystemTime::now())).await;
+    let described = answer::write(source.describe(args, SystemTime::now())).await;
     if let Err(unwritten) = described {
         return Ok(unwritten.end_after("lockd", "nothing was changed"));
     }
@@ -84,27 +85,31 @@ async fn execute(cli: &Cli, args: &RestoreArgs) -> Result<Exit, RestoreError> {
     let [ServerOptions::Member(options)] = &servers[..] else {
         unreachable!("a restore has the options of one member");
     };
-    let network = network(trust.tls.as_ref());
     let address = options.address()?;
-    let listed = [std::slice::from_ref(address), &others(options, address)].concat();
+    let listed = ListedServers {
+        addresses: [std::slice::from_ref(address), &others(options, address)].concat(),
+        network: network(trust.tls.as_ref()),
+        plain: Arc::new(SystemNetwork::default()),
+    };
 
     // The target comes first, because the server that answers may be that of a finished restore.
     PendingRestore::check(&options.data_dir)?;
-    check_gone(&network, &listed).await?;
+    listed.check(None).await?;
     let begun = Instant::now();
     let plan = RestorePlan {
         address: address.clone(),
         start: (SystemTime::now() + wait).into(),
         wait,
+        pauses: args.pause.clone(),
     };
     let pending = PendingRestore::write(&options.data_dir, source.state, plan)?;
     wait_for_holders(begun, wait).await;
     // A server that has returned meanwhile may have renewed the leases.
-    check_gone(&network, &listed).await?;
+    listed.check(None).await?;
     let cluster = pending.finish()?;
 
     Ok(
-        match answer::write(next_steps(options, address, cluster)).await {
+        match answer::write(next_steps(options, address, cluster) + &last_step(&args.pause)).await {
             Ok(()) => Exit::Yes,
             Err(unwritten) => unwritten.end_after("lockd", "the restore has finished"),
         },
@@ -135,7 +140,7 @@ fn next_steps(options: &MemberOptions, address: &Addr, cluster: ClusterId) -> St
     let data_dir = options.data_dir.display().to_string();
     let mut text = format!(
         "Restored into {}, as the new cluster {cluster}. Next:\n\
-         1. Start this server with its usual options. It serves at once, as a cluster of one.\n   \
+         1. Start this server with its usual options. It serves as a cluster of one.\n   \
          With systemd: systemctl enable --now lockd\n\
          2. Start each other server with an empty data directory.\n\
          3. Add each of them:\n",
@@ -148,6 +153,18 @@ fn next_steps(options: &MemberOptions, address: &Addr, cluster: ClusterId) -> St
     }
     for other in others {
         writeln!(text, "   lockc members add {other}").expect("a string takes it");
+    }
+    text
+}
+
+/// Says how to end the pauses, if there are any.
+fn last_step(pauses: &[LockName]) -> String {
+    let mut text = String::new();
+    if !pauses.is_empty() {
+        text.push_str("4. End each pause once its old holder has ended, and its record is back:\n");
+    }
+    for name in pauses {
+        writeln!(text, "   lockc unlock -- {}", quoted(name)).expect("a string takes it");
     }
     text
 }

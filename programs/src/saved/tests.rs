@@ -10,6 +10,8 @@ const EXPORT: &str = r#"{"exported_at":1000,"records":[
 /// A backup of version 1, as `lockc backup` wrote it.
 const BACKUP: &str = include_str!("backup-1.json");
 
+const CLUSTER: &str = r#","cluster":"0000000000000007""#;
+
 const FOREVER: u64 = 3_153_600_000;
 
 fn parse(text: &str, now: UnixTime) -> Result<Vec<Saved>, FormatError> {
@@ -27,8 +29,9 @@ fn read(text: &str, now: u64) -> Vec<(u64, u64)> {
 fn an_export_is_written_as_it_is_read() {
     let saved = parse(EXPORT, UnixTime(0)).expect("a valid file");
     let successes: Vec<_> = saved.into_iter().map(|it| it.success).collect();
-    assert_eq!(format(&successes, None, UnixTime(1_000)), EXPORT);
-    assert_eq!(read(&format(&[], None, UnixTime(0)), 0), []);
+    let written = format(&successes, None, ClusterId(7), UnixTime(1_000));
+    assert_eq!(written.replace(CLUSTER, ""), EXPORT);
+    assert_eq!(read(&format(&[], None, ClusterId(7), UnixTime(0)), 0), []);
 }
 
 #[test]
@@ -70,8 +73,8 @@ fn a_file_that_is_cut_off_anywhere_is_refused() {
 fn a_backup_of_version_1_is_written_as_it_is_read() {
     let file = SavedFile::parse(BACKUP).expect("a valid file");
     let date = file.date.expect("a date");
-    let written = format(&file.records, file.backup.as_ref(), date);
-    assert_eq!(written, BACKUP.trim_end());
+    let written = format(&file.records, file.backup.as_ref(), ClusterId(7), date);
+    assert_eq!(written.replace(CLUSTER, ""), BACKUP.trim_end());
     let contents = file.into_state().expect("a state").contents();
     let counts = [contents.records, contents.unowned, contents.retained];
     assert_eq!(counts, [3, 2, 4]);

@@ -3,6 +3,10 @@
 //! A server sends its cluster id in the handshake. That id may be stale, as servers that have all
 //! lost their state form a new cluster. So before the clerk fails a call for a mismatch, it asks
 //! the servers that differ for their current ids.
+//!
+//! A server that reports that another cluster of the list has displaced it is no mismatch, and is
+//! skipped. Having no leader is not enough: the right cluster may be restarting, beside a mistyped
+//! address of another one.
 
 use std::sync::Arc;
 
@@ -55,12 +59,24 @@ impl ServerList {
         let members = self.given.iter().map(|other| async move {
             let mut named = *locked(&other.named);
             if differs(named) {
-                named = other.status(Instant::now() + limit).await.ok()?.cluster;
-                *locked(&other.named) = named;
+                let status = other.status(Instant::now() + limit).await.ok()?;
+                *locked(&other.named) = status.cluster;
+                named = status
+                    .cluster
+                    .filter(|_| status.displaced_by != Some(cluster));
             }
             Some((other.addr.clone(), named?))
         });
         let mix = MixedClusters::of(join_all(members).await.into_iter().flatten());
+        if let Some(mix) = &mix {
+            // A server that does not answer is no mismatch either, and gets no request.
+            let status = server.status(Instant::now() + limit).await;
+            let status = status.map_err(|_| AttemptError::NoConnection)?;
+            let mut clusters = mix.members().iter().map(|(_, cluster)| Some(*cluster));
+            if clusters.any(|it| it == status.displaced_by) {
+                return Err(AttemptError::NotAMember);
+            }
+        }
         self.set_mixed(mix.is_some());
         mix.map_or(Ok(live), |mix| Err(mix.into()))
     }

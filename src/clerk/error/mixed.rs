@@ -44,7 +44,7 @@ impl fmt::Display for MixedClusters {
                 _ => write!(f, ", {address} to {cluster}")?,
             }
         }
-        f.write_str("; correct the list, or after a restore, stop the old cluster's servers")
+        f.write_str("; correct the list, or after a restore, stop the cluster that must not serve")
     }
 }
 

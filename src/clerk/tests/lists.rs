@@ -165,8 +165,8 @@ async fn servers_of_two_clusters_are_named_until_they_are_of_one() {
         assert_eq!(
             reason(clerk.lock("x").await.expect_err("a mix")).to_string(),
             "the list of servers mixes two clusters: memory:a belongs to 0000000000000001 and \
-             memory:c to 0000000000000002; correct the list, or after a restore, stop the old \
-             cluster's servers"
+             memory:c to 0000000000000002; correct the list, or after a restore, stop the \
+             cluster that must not serve"
         );
     }
     assert_eq!(three.calls(), [0; 3]);

@@ -1,20 +1,26 @@
 //! Tracks whether a member's data would survive a restart.
 //!
 //! A running member has its state in memory, so it serves on whatever happens to its files. It
-//! looks for them periodically, and learns of damage to its snapshot when it sends that. It then
-//! replaces the snapshot from memory.
+//! looks for them every few seconds, and reads them once an hour. It also learns of damage to its
+//! snapshot when it sends that. It replaces a damaged snapshot from memory.
 
+use std::convert::Infallible;
+use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::disk::{DiskError, NeededFiles, SnapshotFile, SnapshotStore};
+use super::disk::{DiskError, NeededFiles, Scrub, SnapshotFile, SnapshotStore};
 use crate::metrics::Metrics;
 use crate::poison::locked;
+use crate::types::MemberId;
 
 /// How often a member looks for its files. Each look takes a `stat` for each of them.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How often a member reads its files. That takes some seconds of a disk's time.
+const SCRUB_INTERVAL: Duration = Duration::from_hours(1);
 
 /// How long a member waits before it logs a loss again, or repeats a rewrite that has failed. It
 /// hands over once for each failure, so members that all fail do not pass the leadership around.
@@ -32,6 +38,8 @@ pub(super) struct DataHealth {
 struct Faults {
     /// Which file is not at its path.
     lost: Option<String>,
+    /// Where the log or the identity is damaged.
+    damaged: Option<String>,
     unreadable: Option<Unreadable>,
 }
 
@@ -61,7 +69,8 @@ impl DataHealth {
     pub(super) fn fault(&self) -> Option<String> {
         let faults = self.faults();
         let unreadable = faults.unreadable.as_ref().map(|it| &it.problem);
-        faults.lost.as_ref().or(unreadable).map(|it| advised(it))
+        let in_log = faults.lost.as_ref().or(faults.damaged.as_ref());
+        in_log.or(unreadable).map(|it| advised(it))
     }
 
     /// Looks for the member's files for as long as it runs. A slow disk only delays the next look.
@@ -89,6 +98,50 @@ impl DataHealth {
                 _ => {}
             }
         }
+    }
+
+    /// Reads the member's files once an hour, for as long as it runs. Members that have started
+    /// together do so at different times, because their ids are random.
+    pub(super) async fn scrub(&self, me: MemberId) -> io::Result<Infallible> {
+        let offset = u64::from(me.0) % (SCRUB_INTERVAL / 2).as_secs();
+        let mut pause = SCRUB_INTERVAL.saturating_sub(Duration::from_secs(offset));
+        loop {
+            sleep(std::mem::replace(&mut pause, SCRUB_INTERVAL)).await;
+            self.scrub_snapshot().await?;
+            // The damage ends when a snapshot has replaced that part of the log.
+            while self.scrub_log().await? {
+                sleep(RETRY_INTERVAL).await;
+            }
+        }
+    }
+
+    async fn scrub_snapshot(&self) -> io::Result<()> {
+        let Some(file) = self.snapshots.current() else {
+            return Ok(());
+        };
+        let read = file.clone();
+        let (scrub, _goes_on) = Scrub::new();
+        let reading = file.disk().run(move || scrub.snapshot(&read));
+        if let Some(error) = reading.await? {
+            self.note_unreadable(&file, &error);
+        }
+        Ok(())
+    }
+
+    /// Returns whether the log is damaged.
+    async fn scrub_log(&self) -> io::Result<bool> {
+        let disk = self.snapshots.disk();
+        let read = disk.clone();
+        let (scrub, _goes_on) = Scrub::new();
+        let found = disk.run(move || scrub.log(&*read)).await?;
+        let found = found.map(|error| error.problem());
+        let was_damaged = std::mem::replace(&mut self.faults().damaged, found.clone()).is_some();
+        match &found {
+            Some(problem) => tracing::error!("{}", advised(problem)),
+            None if was_damaged => tracing::info!("the member no longer needs the damaged file"),
+            None => {}
+        }
+        Ok(found.is_some())
     }
 
     /// Whether the current snapshot is known to be unreadable.

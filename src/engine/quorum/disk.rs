@@ -29,6 +29,7 @@ mod identity;
 mod names;
 mod presence;
 mod restore_dir;
+mod scrub;
 #[cfg(feature = "testkit")]
 pub mod simulated;
 mod snapshot;
@@ -54,6 +55,7 @@ pub(crate) use self::error::DiskError;
 pub(crate) use self::identity::{DiskId, Format, Identity};
 pub(crate) use self::presence::NeededFiles;
 pub(crate) use self::restore_dir::RestoreDir;
+pub(crate) use self::scrub::Scrub;
 pub(crate) use self::snapshot::{SnapshotFile, SnapshotStore, SnapshotWriter};
 pub(crate) use self::stopped::StoppedDir;
 pub(crate) use self::wal::{SEGMENT_BYTES, Wal};
@@ -144,6 +146,9 @@ pub(crate) trait DiskFile: fmt::Debug + Send + Sync {
 
     /// Which file this is.
     fn id(&self) -> Result<FileId, DiskError>;
+
+    /// Lets the next reads come from the device, where the system allows that.
+    fn drop_cache(&self) {}
 
     /// When it was last written, for people. A simulated disk does not know.
     fn modified(&self) -> Option<SystemTime> {

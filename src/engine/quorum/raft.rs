@@ -28,6 +28,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, Fatal};
@@ -175,12 +176,17 @@ impl Consensus {
     }
 
     /// Takes part in consensus until it stops, and sends each change of the leader and the members.
-    pub(super) async fn run(&self, raft_state: &watch::Sender<RaftState>) -> Stopped {
+    /// Stands for no election before `may_stand` has completed.
+    pub(super) async fn run(
+        &self,
+        raft_state: &watch::Sender<RaftState>,
+        may_stand: impl Future<Output = ()>,
+    ) -> Stopped {
         tokio::select! {
             biased;
             stopped = self.publish(raft_state) => stopped,
             Err(stopped) = self.send_heartbeats() => stopped,
-            Err(stopped) = self.campaign() => stopped,
+            Err(stopped) = may_stand.then(|()| self.campaign()) => stopped,
         }
     }
 

@@ -11,7 +11,7 @@ use super::entry::Membership;
 use super::raft_state::RaftState;
 use super::status::Outage;
 use crate::engine::episode::Episode;
-use crate::service::{Obstacle, PeerStatus};
+use crate::service::{Obstacle, PeerStatus, Refusal};
 use crate::types::MemberId;
 
 /// The longest pause between two diagnoses for the log, however long the election timeout is.
@@ -55,11 +55,7 @@ impl Shared {
         // A bootstrapping member needs no hint: it logs what blocks the bootstrap, and the same
         // problem would block `lockc members init`.
         if is_unused && self.bootstrap_list.is_none() {
-            tracing::info!(
-                "member {} belongs to no cluster yet: initialize one with `lockc members init`, \
-                 or add it to one with `lockc members add`",
-                self.me
-            );
+            tracing::info!("member {} serves nobody: {}", self.me, Refusal::NoCluster);
         }
         let mut raft_state = self.raft_state.clone();
         let mut logged = (RaftState::default().term, None);

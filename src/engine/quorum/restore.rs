@@ -12,11 +12,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use bytes::Bytes;
 use uuid::Uuid;
 
 use super::core::Replay;
 use super::disk::{
-    Change, DiskError, RestoreDir, SEGMENT_BYTES, SnapshotFile, SnapshotStore, StoppedDir, Wal,
+    Change, DiskError, Recovered, RestoreDir, SEGMENT_BYTES, SnapshotFile, SnapshotStore,
+    StoppedDir, Wal,
 };
 use super::entry::{Entry, Membership};
 use super::metadata::{ClusterIdentity, Metadata};
@@ -25,7 +27,7 @@ use super::snapshots::{self, Decoder};
 use crate::administration::BootstrapConfig;
 use crate::machine::{Machine, SavedState};
 use crate::transport::Addr;
-use crate::types::{ClusterId, MemberId, Term, UnixTime};
+use crate::types::{ClusterId, LockName, MemberId, Term, UnixTime};
 
 /// The entry that the first snapshot stands for. No log has it, so every further member gets that
 /// snapshot.
@@ -165,6 +167,8 @@ pub struct RestorePlan {
     pub start: UnixTime,
     /// How long the old holders will have had to end by then.
     pub wait: Duration,
+    /// The names that get an unowned lock, in place of what the source has there.
+    pub pauses: Vec<LockName>,
 }
 
 impl PendingRestore {
@@ -191,7 +195,7 @@ impl PendingRestore {
     fn fill(dir: RestoreDir, state: SavedState, plan: RestorePlan) -> Result<Self, DiskError> {
         let me = MemberId::from(dir.identity().disk);
         let cluster = ClusterId(Uuid::new_v4().as_u64_pair().0);
-        let machine = state.into_machine(cluster, plan.start, plan.wait);
+        let machine = state.into_machine(cluster, plan.start, plan.wait, &plan.pauses);
         let members = BTreeMap::from([(me, plan.address)]);
         let identity = ClusterIdentity {
             cluster,
@@ -234,13 +238,22 @@ impl PendingRestore {
 
 /// Writes a log that continues the first snapshot, with the vote of that snapshot's term.
 fn begin_log(dir: &RestoreDir, me: MemberId) -> Result<(), DiskError> {
+    let (mut wal, _) = Wal::open(dir.disk(), dir.identity(), None, SEGMENT_BYTES)?;
+    wal.write(&[Change::Vote(first_vote(me)), Change::Purge(FIRST.into())])?;
+    wal.tidy()
+}
+
+fn first_vote(me: MemberId) -> Bytes {
     let vote = Vote {
         term: FIRST.term,
         candidate: me,
         is_elected: false,
     };
     let vote = postcard::to_vec(&vote).expect("memory takes everything");
-    let (mut wal, _) = Wal::open(dir.disk(), dir.identity(), None, SEGMENT_BYTES)?;
-    wal.write(&[Change::Vote(vote.into()), Change::Purge(FIRST.into())])?;
-    wal.tidy()
+    vote.into()
+}
+
+/// Whether the log of the member `me` is still as a restore has written it.
+pub(super) fn has_never_served(log: &Recovered, me: MemberId) -> bool {
+    log.purged == Some(FIRST.into()) && log.vote == Some(first_vote(me))
 }

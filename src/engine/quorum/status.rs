@@ -13,10 +13,11 @@ use super::disk::SnapshotFile;
 use super::raft::{Consensus, Progress};
 use super::raft_state::{RaftRole, RaftState};
 use super::{QuorumHandle, Shared};
+use crate::administration::OtherCluster;
 use crate::poison::locked;
 use crate::service::{MemberStatus, MemberTiming, Obstacle, PeerStatus, RoleName, ServerStatus};
 use crate::transport::Addr;
-use crate::types::{MemberId, Term};
+use crate::types::{ClusterId, MemberId, Term};
 
 impl QuorumHandle {
     /// The address of the leader that `status` names.
@@ -47,6 +48,7 @@ impl QuorumHandle {
         let is_removed = self.0.is_removed();
         let diagnosis = self.0.diagnose();
         let is_leaderless = matches!(diagnosis.role, Err(Outage::NoLeader(_)));
+        let displaced_by = self.0.displaced_by(&diagnosis);
         let role = diagnosis.role.unwrap_or(RoleName::Starting);
         // A leader reports `in_sync` only if all members are in sync. Clients and alerts that know
         // only some of the members rely on that.
@@ -63,6 +65,7 @@ impl QuorumHandle {
             // Clients derive `whole` from this field.
             in_sync: in_sync && data_fault.is_none(),
             data_fault,
+            displaced_by,
             unconfirmed: leads && (is_leaderless || !progress.is_followed()),
             last_contact: if leads {
                 progress.last_answered
@@ -103,6 +106,8 @@ pub(super) struct Diagnosis {
 pub(super) enum Outage {
     #[error("it belongs to no cluster yet")]
     NoCluster,
+    #[error("it was restored, and {0}")]
+    Restored(OtherCluster),
     #[error("{}", Obstacle::Removed)]
     Removed,
     #[error("the disk has stalled")]
@@ -230,7 +235,22 @@ impl Shared {
         (serves && !consensus.is_stalled()).then_some(role)
     }
 
+    /// See [`ServerStatus::displaced_by`].
+    fn displaced_by(&self, diagnosis: &Diagnosis) -> Option<ClusterId> {
+        let consensus = self.consensus.get()?;
+        let mut peers = diagnosis.peers.iter();
+        match diagnosis.role.as_ref().err()? {
+            Outage::Restored(OtherCluster::Serves(_, cluster)) => Some(*cluster),
+            Outage::Displaced(_) => peers.find_map(|it| consensus.displaced_by(it.member)),
+            _ => None,
+        }
+    }
+
     fn outage(&self, consensus: &Consensus, peers: &[PeerStatus]) -> Outage {
+        let other_cluster = locked(&self.other_cluster).clone();
+        if let Some(other) = other_cluster {
+            return Outage::Restored(other);
+        }
         if let Some(peer) = peers.iter().find(|it| consensus.is_displaced(it.member)) {
             return Outage::Displaced(peer.address.clone());
         }

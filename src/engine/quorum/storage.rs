@@ -12,8 +12,9 @@ use super::disk::{
 };
 use super::entry::Entry;
 use super::metadata::{ClusterIdentity, Metadata, MetadataStore};
+use super::restore::has_never_served;
 use crate::metrics::Metrics;
-use crate::types::{MemberId, OpNumber};
+use crate::types::{ClusterId, MemberId, OpNumber};
 
 /// How long a stopping member waits for its last writes. 5 s: nobody has relied on them yet.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -65,6 +66,8 @@ pub enum DataDirState {
     New,
     /// Its server has neither initialized nor joined a cluster.
     WithoutCluster,
+    /// A restore has filled it, and its server has not served the new cluster yet.
+    Restored(ClusterId),
     /// Its server is, or has been, a member of a cluster.
     InCluster,
 }
@@ -99,11 +102,14 @@ impl Storage {
 
     /// Checks the data directory `path` and its log, and changes nothing.
     pub(crate) fn check(path: &Path) -> Result<DataDirState, OpenError> {
-        let Some(identity) = disk::DataDir::check(path)? else {
+        let Some((identity, log)) = disk::DataDir::check(path)? else {
             return Ok(DataDirState::New);
         };
         Ok(match decode_metadata(path, &identity)?.identity {
             None => DataDirState::WithoutCluster,
+            Some(it) if has_never_served(&log, identity.disk.into()) => {
+                DataDirState::Restored(it.cluster)
+            }
             Some(_) => DataDirState::InCluster,
         })
     }

@@ -64,7 +64,7 @@ fn saved(machine: Machine) -> SavedState {
 }
 
 fn restored(state: SavedState, age: u64) -> Machine {
-    state.into_machine(CLUSTER, UnixTime(DATE.0 + age), WAIT)
+    state.into_machine(CLUSTER, UnixTime(DATE.0 + age), WAIT, &[])
 }
 
 /// For how many seconds a lock is still retained.
@@ -160,7 +160,7 @@ fn tokens_rise_above_the_state_the_clock_and_what_may_have_been_granted_since() 
     const RAISED: u64 = 2_500_000_000_000_000;
     let restored = |highest, start| {
         let state = SavedState::new(DATE, Token(highest));
-        next_token(&mut state.into_machine(CLUSTER, start, WAIT))
+        next_token(&mut state.into_machine(CLUSTER, start, WAIT, &[]))
     };
     let clock_behind = UnixTime(1);
     assert!(restored(RAISED, clock_behind) > RAISED);

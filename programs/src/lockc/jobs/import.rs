@@ -7,7 +7,7 @@ mod item;
 
 use std::collections::VecDeque;
 use std::fmt::{Display, Write as _};
-use std::time::{Instant, SystemTime};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -16,8 +16,9 @@ use self::item::{Item, Outcome};
 use super::options::ImportOptions;
 use crate::escape::escaped;
 use crate::exit::{Exit, complain};
-use crate::lockc::lazy_client::Failure;
+use crate::lockc::lazy_client::{Failure, LazyClient};
 use crate::lockc::print;
+use crate::lockc::survey::{Wait, leading, survey};
 use crate::saved::{Saved, SavedFile, SavedLocks, read_text};
 use crate::text::counted;
 use lockservice::clerk::{Clerk, Denial, Error, Unavailable};
@@ -37,8 +38,8 @@ struct Stage<'a> {
     done: Vec<(Item<'a>, Outcome)>,
 }
 
-pub(super) async fn import(clerk: &Clerk, options: &ImportOptions) -> Exit {
-    let (locks, records) = match read(options) {
+pub(super) async fn import(client: &LazyClient, clerk: &Clerk, options: &ImportOptions) -> Exit {
+    let (locks, records) = match read(client, options).await {
         Ok(contents) => contents,
         Err(problem) => {
             complain("lockc", &format!("{problem}; nothing was changed"));
@@ -66,7 +67,10 @@ pub(super) async fn import(clerk: &Clerk, options: &ImportOptions) -> Exit {
 }
 
 /// Returns what the options ask to import.
-fn read(options: &ImportOptions) -> Result<(SavedLocks, Vec<Saved>), String> {
+async fn read(
+    client: &LazyClient,
+    options: &ImportOptions,
+) -> Result<(SavedLocks, Vec<Saved>), String> {
     let (path, text) = read_text(FileKind::RECORDS, &options.file).map_err(|it| it.to_string())?;
     let refuse = |why: &dyn Display| format!("cannot import {}: {why}", path.display());
     let mut file = SavedFile::parse(&text).map_err(|error| refuse(&error))?;
@@ -75,7 +79,7 @@ fn read(options: &ImportOptions) -> Result<(SavedLocks, Vec<Saved>), String> {
                    leave the option out to import its records";
         return Err(refuse(&why));
     }
-    let now = SystemTime::now().into();
+    let now = earlier_clock(client).await.into();
     let locks = file.take_locks(now);
     let records = file.into_records(now).map_err(|error| refuse(&error))?;
     if options.records_only {
@@ -85,6 +89,14 @@ fn read(options: &ImportOptions) -> Result<(SavedLocks, Vec<Saved>), String> {
     } else {
         Err(refuse(&missing_option(&locks)))
     }
+}
+
+/// The earlier of this machine's time and the leader's. Too late a time would end records early.
+async fn earlier_clock(client: &LazyClient) -> SystemTime {
+    let reports = survey(&client.cluster, client.timeout, Wait::ForLeader).await;
+    let clock = leading(&reports).and_then(|status| status.clock);
+    let own = SystemTime::now();
+    clock.map_or(own, |clock| own.min(UNIX_EPOCH + clock))
 }
 
 fn missing_option(locks: &SavedLocks) -> String {

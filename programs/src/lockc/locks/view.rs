@@ -213,7 +213,8 @@ pub(super) fn holder(entry: &QueueEntryInfo, now: SystemTime) -> String {
         let until = stamp(now.checked_add(left).unwrap_or(now));
         let left = roughly(left);
         text = if entry.is_left {
-            format!("{text}, released, but retained until about {until} (for {left})")
+            // A restore retains the lock of a holder that may still work, so this is no "released".
+            format!("{text}, retained until about {until} (for {left})")
         } else {
             format!("{text}, at least until about {until} (for {left})")
         };
@@ -221,7 +222,7 @@ pub(super) fn holder(entry: &QueueEntryInfo, now: SystemTime) -> String {
     format!("{text}, token {}{}", token(entry), value_suffix(entry))
 }
 
-/// `49 seconds left`, if the holder has released the lock, and only its retention holds it.
+/// `49 seconds left`, if only its retention holds the lock.
 fn retention(entry: &QueueEntryInfo) -> String {
     match entry.retained_for.filter(|_| entry.is_left) {
         None => String::new(),

@@ -81,6 +81,7 @@ impl Collector for Scrape {
             encoder,
             servers: &self.0,
         };
+        identity(&mut output)?;
         state(&mut output)?;
         peers(&mut output)?;
         isolation_addresses(&mut output)?;
@@ -105,11 +106,24 @@ fn yes(is: bool) -> f64 {
     f64::from(u8::from(is))
 }
 
-/// What the server is, and what it keeps.
-fn state(output: &mut Output<'_, '_>) -> fmt::Result {
+/// Which release and which cluster the server is of.
+fn identity(output: &mut Output<'_, '_>) -> fmt::Result {
     output.gauges("lockd_build_info", "The version of the server.", |_| {
         vec![(vec![("version", env!("CARGO_PKG_VERSION").to_owned())], 1.0)]
     })?;
+    output.gauges(
+        "lockd_cluster_info",
+        "The id of the server's cluster or pair, which changes when the state is lost or restored.",
+        |server| {
+            let cluster = server.status.as_ref().and_then(|status| status.cluster);
+            let sample = cluster.map(|id| (vec![("id", id.to_string())], 1.0));
+            sample.into_iter().collect()
+        },
+    )
+}
+
+/// What the server is, and what it keeps.
+fn state(output: &mut Output<'_, '_>) -> fmt::Result {
     output.gauges(
         "lockd_answers",
         "Whether the task that owns the state answers.",

@@ -7,15 +7,17 @@ use clap::Args;
 
 use super::MemberArgs;
 use crate::options;
+use lockservice::types::LockName;
 
 const EXAMPLES: &str = "\
 Examples:
-  lockd restore --config lockd.toml backup.json --dry-run   what the file has
+  lockd restore backup.json --dry-run                       verify a backup
   lockd restore --config lockd.toml backup.json --wait 10s  from a backup
   lockd restore --config lockd.toml old/a old/b --wait 10s  from members' data
 
 First stop all servers of the old cluster, and keep the lost ones from
-returning. The clients may keep running. Run it as the server's user.
+returning. The clients may keep running. Restore only one server, as its user.
+If a majority still serves, replace the lost member instead.
 
 Exit codes:
   0    the server can start
@@ -32,7 +34,10 @@ pub(in crate::lockd) struct RestoreArgs {
     /// lose nothing. No source is changed.
     #[arg(value_name = "SOURCE", required = true)]
     pub(in crate::lockd) sources: Vec<PathBuf>,
-    /// How long the old holders get to end: the longest lease in use, by default 10s; required
+    /// How long the old holders get to end: the longest lease in use
+    ///
+    /// A restore requires this option. The default lease is 10s for a client library and `lockc
+    /// run`, 30s for an HTTP session, and 10m for a ticket.
     ///
     /// A lock that a data directory shows with a longer lease stays retained for that lease. A file
     /// shows no lease, and a member that lagged may not know the newest holders.
@@ -43,7 +48,15 @@ pub(in crate::lockd) struct RestoreArgs {
         allow_hyphen_values = true
     )]
     pub(in crate::lockd) wait: Option<Duration>,
-    /// Only print the source's date, and what it has
+    /// Hold this lock until `lockc unlock`, in place of what the source has under its name
+    ///
+    /// For a job that may have run since the source, or a lock whose lease is longer than --wait.
+    /// Repeat the option for several names.
+    #[arg(long, value_name = "NAME")]
+    pub(in crate::lockd) pause: Vec<LockName>,
+    /// Only verify the source, and print its cluster, its date and what it has
+    ///
+    /// It needs no other option.
     #[arg(long)]
     pub(in crate::lockd) dry_run: bool,
     #[command(flatten)]

@@ -9,9 +9,10 @@ use crate::cluster::network;
 use crate::lockd::args::{Cli, ServerOptions};
 use crate::lockd::reload::TrustFiles;
 use lockservice::clerk::{ServerReport, status_at, status_of};
+use lockservice::internals::administration::{ListedServers, OtherCluster};
 use lockservice::internals::server::MemberOptions;
 use lockservice::transport::{Network, Servers};
-use lockservice::types::{Digest, ServerId};
+use lockservice::types::{ClusterId, Digest, ServerId};
 
 /// How long another server may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -21,6 +22,20 @@ pub(super) async fn data_fault(options: &MemberOptions, trust: &TrustFiles) -> O
     let network = network(trust.tls.as_ref());
     let status = status_at(&network, options.address().ok()?, TIMEOUT).await;
     status.ok()?.data_fault
+}
+
+/// Asks the listed servers what the restored server of the cluster `own` asks before it serves.
+pub(super) async fn check_only_cluster(
+    options: &MemberOptions,
+    trust: &TrustFiles,
+    own: ClusterId,
+) -> Result<(), OtherCluster> {
+    let listed = ListedServers {
+        addresses: options.servers.clone(),
+        network: network(trust.tls.as_ref()),
+        plain: options.network.clone(),
+    };
+    listed.check(Some(own)).await
 }
 
 /// The other servers, and what they should have in common with this one.

@@ -7,11 +7,13 @@ use std::time::{Duration, SystemTime};
 use humantime::format_duration;
 
 use crate::escape::escaped;
+use crate::lockd::args::RestoreArgs;
 use crate::phrases::{roughly, stamp};
 use crate::saved::{self, FormatError, SavedFile};
 use crate::text::counted;
 use lockservice::internals::server::{SavedState, SourceError, read_data_dirs};
 use lockservice::internals::user_file::{FileError, FileKind};
+use lockservice::types::UnixTime;
 
 /// How many locks with a long lease are named.
 const NAMED_LOCKS: usize = 10;
@@ -20,6 +22,8 @@ const NAMED_LOCKS: usize = 10;
 pub(super) struct Source {
     path: PathBuf,
     kind: Kind,
+    /// The id of its cluster. A file of 0.16.0 has none.
+    cluster: Option<String>,
     pub(super) state: SavedState,
 }
 
@@ -59,6 +63,7 @@ impl Source {
                 Ok(Self {
                     path: path.to_owned(),
                     kind: Kind::DataDir(paths.len()),
+                    cluster: state.cluster().map(|it| it.to_string()),
                     state,
                 })
             }
@@ -77,26 +82,22 @@ impl Source {
         Ok(Self {
             path: path.to_owned(),
             kind: file.backup.as_ref().map_or(Kind::Export, |_| Kind::Backup),
+            cluster: file.cluster.clone(),
             state: file.into_state().map_err(invalid)?,
         })
     }
 
     /// Returns lines for people.
-    pub(super) fn describe(&self, wait: Option<Duration>, now: SystemTime) -> String {
+    pub(super) fn describe(&self, args: &RestoreArgs, now: SystemTime) -> String {
         let path = self.path.display().to_string();
-        let date = self.state.date().time();
-        let age = match now.duration_since(date) {
-            Ok(age) => format!("{} ago", roughly(age)),
-            Err(ahead) => format!("{} ahead of this clock", roughly(ahead.duration())),
-        };
         let kind = match self.kind {
-            Kind::Backup => "a backup of",
-            Kind::Export => "an export of",
-            Kind::DataDir(1) => "a data directory that last changed on",
-            Kind::DataDir(all) => {
-                &format!("the most up to date of {all} data directories, and last changed on")
-            }
+            Kind::Backup => "a backup",
+            Kind::Export => "an export",
+            Kind::DataDir(1) => "a data directory",
+            Kind::DataDir(all) => &format!("the most up to date of {all} data directories"),
         };
+        let cluster = self.cluster.as_deref();
+        let cluster = cluster.map_or_default(|it| format!(" of cluster {}", escaped(it)));
         let contents = self.state.contents();
         let records = counted(contents.records, "record");
         let has = if self.kind == Kind::Export {
@@ -110,17 +111,29 @@ impl Source {
             )
         };
         let path = escaped(&path);
-        let leases = self.describe_leases(wait);
-        format!(
-            "{path} is {kind} {}, {age}.\nIt has {has}.\n{leases}",
-            stamp(date)
-        )
+        let date = self.describe_date(now);
+        let leases = self.describe_leases(args);
+        format!("{path} is {kind}{cluster}.\n{date}.\nIt has {has}.\n{leases}")
     }
 
-    fn describe_leases(&self, wait: Option<Duration>) -> String {
+    fn describe_date(&self, now: SystemTime) -> String {
+        let Some(date) = self.state.date().map(UnixTime::time) else {
+            return "No client has ever changed it".to_owned();
+        };
+        let age = match now.duration_since(date) {
+            Ok(age) => format!("{} ago", roughly(age)),
+            Err(ahead) => format!("{} ahead of this clock", roughly(ahead.duration())),
+        };
+        let event = match self.kind {
+            Kind::Backup | Kind::Export => "was taken",
+            Kind::DataDir(_) => "last changed",
+        };
+        format!("It {event} on {}, {age}", stamp(date))
+    }
+
+    fn describe_leases(&self, args: &RestoreArgs) -> String {
         if matches!(self.kind, Kind::Backup | Kind::Export) {
-            let note =
-                "A file shows no holders, so --wait must also cover the lease of any ticket.";
+            let note = "A file shows no holders, so --wait or --pause must also cover each ticket.";
             return format!("{note}\n");
         }
         let mut leases: Vec<_> = self.state.leases().collect();
@@ -132,7 +145,8 @@ impl Source {
             counted(leases.len() as u64, "lock"),
             format_duration(longest)
         );
-        leases.retain(|(_, lease)| wait.is_some_and(|wait| *lease > wait));
+        let outlasts = |lease: &Duration| args.wait.is_some_and(|wait| *lease > wait);
+        leases.retain(|(name, lease)| outlasts(lease) && !args.pause.contains(name));
         for (name, lease) in leases.iter().take(NAMED_LOCKS) {
             let name = escaped(name.as_str());
             let lease = format_duration(*lease);

@@ -11,3 +11,4 @@ mod refusals;
 mod restore;
 mod scene;
 mod site;
+mod two_clusters;

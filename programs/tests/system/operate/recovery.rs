@@ -1,36 +1,66 @@
 //! Procedures in which running servers get a part of their state back.
 
+use std::fs;
 use std::time::Duration;
 
 use super::application::Application;
 use super::site::{CLUSTER, PAIR, Site};
 
-const PAGE: &str = include_str!("../../../../docs/backups.md");
+const PAGES: [&str; 4] = [
+    include_str!("../../../../docs/backups.md"),
+    include_str!("../../../../docs/fencing.md"),
+    include_str!("../../../../docs/pair-failures.md"),
+    include_str!("../../../../docs/restore.md"),
+];
 
-fn scripts() -> impl Iterator<Item = &'static str> {
-    PAGE.split("```").filter_map(|it| it.strip_prefix("sh\n"))
+/// Returns the first block of the manual that has `marker`, with the test's paths.
+pub(super) fn script(marker: &str) -> String {
+    let mut blocks = PAGES
+        .iter()
+        .flat_map(|it| it.split("```").skip(1).step_by(2));
+    let block = blocks.find(|it| it.contains(marker));
+    let (_language, text) = block.and_then(|it| it.split_once('\n')).expect(marker);
+    let text = text.replace("/var/backups/lockservice", "saves");
+    text.replace("/usr/local/bin/", "./")
+        .replace("/etc/lockc/env", "./env")
+        .replace("/etc/lockc/", "tls/")
 }
 
-/// Returns the script of the manual that begins with `start`.
-fn script(start: &str) -> &'static str {
-    scripts()
-        .find(|it| it.starts_with(start))
-        .expect("the manual has it")
-}
-
-/// Returns the command of the manual's cron line. As under cron, only a file names the servers.
+/// Installs the script of the manual's job, and runs it.
 fn regular_backup() -> String {
-    let mut lines = scripts().flat_map(str::lines);
-    let line = lines.find(|it| !it.starts_with('#') && it.contains("lockc backup"));
-    let line = line.expect("the manual has it");
-    let command = line.splitn(6, ' ').last().expect("five fields of time");
-    let has_bare_percent = command.replace(r"\%", "").contains('%');
-    assert!(!has_bare_percent, "cron would end the command there");
-    let command = command
-        .replace(r"\%", "%")
-        .replace("/etc/lockc/env", "./env");
-    assert!(!command.contains(" /"), "it leaves the test's directory");
-    format!("echo LOCK_SERVERS=$LOCK_SERVERS > env; unset LOCK_SERVERS; {command}")
+    script("cat > /usr/local/bin/save-locks") + "./save-locks"
+}
+
+#[tokio::test]
+async fn the_routine_of_the_manual_saves_under_a_policy_raises_its_alarm_and_rehearses() {
+    let mut site = Site::start_secure(CLUSTER).await;
+    site.sh("lockc cert client tls backup; lockc run --once v1 --remember 1d job -- true");
+    let policy = "identity = [{ name = 'ops', san = ['client'], roles = ['ops'] }, \
+                  { name = 'backup', san = ['backup'], roles = ['backup'] }]
+                  role.ops = { admin = true, '*' = ['lock', 'look'] }\n";
+    let identity = script("[role.backup]");
+    let role = &identity[identity.find("[role.backup]").expect("a role")..];
+    fs::write(site.path().join("access.toml"), policy.to_owned() + role).expect("a file");
+    site.rolling_restart().await;
+
+    let check = script("lockc jobs check");
+    site.exits(&check, 1, &[]).await;
+    site.sh(&script("cat > /usr/local/bin/save-locks"));
+    let crontab = script("0 * * * *");
+    let (_, command) = crontab.split_once("* * * *").expect("a schedule");
+    assert!(!command.contains('%'), "cron would end the command there");
+    // The script changes its directory, and as under cron, only a file names the servers.
+    let command = command.replace("=tls/", "=$PWD/tls/");
+    site.sh(&format!(
+        "printf '%s\\n' LOCK_SERVERS=$LOCK_SERVERS LOCK_TLS_CA=$PWD/tls/ca.pem > env
+         unset LOCK_SERVERS LOCK_TLS_CA LOCK_TLS_CERT LOCK_TLS_KEY; {command}"
+    ));
+    site.sh(&check);
+    let verified = site.sh(&script("| tail -1)\" --dry-run"));
+    assert!(verified.contains("1 record"), "{verified}");
+    let rehearsal = script("mktemp").replace("ls saves", "ls $PWD/saves");
+    assert!(site.sh(&rehearsal).contains("job/.once/v1"));
+    site.until_whole().await;
 }
 
 /// Runs an application, stops it, and saves its records.
@@ -51,8 +81,8 @@ fn put_back_and_check(site: &Site, mut application: Application) {
     });
     // A regular save may come between the loss and the repair.
     site.sh(&regular_backup());
-    let import = script("lockc jobs import").replace("backup-1798761600.json", "$1");
-    let import_the_first = format!("set -- backup-*.json; {import}");
+    let import = script("--locks\n").replace("backup-1798761600.json", "$1");
+    let import_the_first = format!("set -- saves/backup-*.json; {import}");
     site.sh(&import_the_first);
     site.sh(&import_the_first);
     application.check(site);
@@ -62,7 +92,7 @@ fn put_back_and_check(site: &Site, mut application: Application) {
 }
 
 #[tokio::test]
-async fn a_pair_that_lost_both_servers_imports_the_backup_of_the_crontab() {
+async fn a_pair_that_lost_both_servers_imports_its_regular_backup() {
     let mut site = Site::start(PAIR).await;
     let application = run_and_save(&site).await;
     site.kill_all();
@@ -94,7 +124,7 @@ async fn a_move_to_servers_that_were_started_before_the_old_ones() {
         let mut old = Site::start(from).await;
         let application = run_and_save(&old).await;
         old.stop_all().await;
-        new.sh(&format!("cp '{}'/backup-*.json .", old.path().display()));
+        new.sh(&format!("cp -r '{}'/saves .", old.path().display()));
         put_back_and_check(&new, application);
     }
 }
@@ -122,7 +152,7 @@ async fn raising_tokens_after_a_wrong_clock() {
         application.fence = 2_500_000_000_000_000;
         assert_eq!(site.sh("lockc raise-tokens 2>&1"), "");
         assert!(site.status()["tokens_ahead_seconds"].is_null());
-        site.sh(script("lockc raise-tokens"));
+        site.sh(&script("lockc raise-tokens"));
         assert!((0..site.size()).any(|it| site.log(it).contains("above=2500000000000000")));
         for command in ["lockc raise-tokens 7 2>&1", "lockc status"] {
             let said = site.sh(command);

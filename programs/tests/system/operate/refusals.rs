@@ -64,7 +64,7 @@ async fn begin_restore(site: &Site, server: usize, wait: &str) -> Program {
 #[tokio::test]
 async fn a_restore_without_a_wait_says_what_to_give() {
     let site = lost().await;
-    let advice = ["--wait", "longest lease", "10"];
+    let advice = ["--wait", "longest lease", "10s", "30s", "10m"];
     site.exits(&site.restore_line(0, "old"), 2, &advice).await;
     assert!(!site.data_dir(0).exists());
 }
@@ -160,6 +160,24 @@ async fn a_damaged_log_is_refused_even_beside_a_sound_directory() {
         site.sh(&format!("{copy}; {harm} copy/{file}"));
         assert_refused(&site, "copy", 2, &[file]).await;
     }
+}
+
+#[tokio::test]
+async fn a_start_logs_that_it_discards_the_end_of_the_log_and_only_then() {
+    const DISCARDS: &str = "discarding the end of";
+    let mut site = serving().await;
+    site.kill(0);
+    assert_serves_the_state(&mut site, 0).await;
+    site.terminate(0).await;
+    assert!(!site.log(0).contains(DISCARDS));
+    // The log ends with a mark, which the next write would have replaced.
+    let log = site.data_dir(0).join("log-00000001");
+    let mut bytes = fs::read(&log).expect("a file");
+    let last = bytes.iter().rposition(|it| *it != 0).expect("data");
+    bytes[last] ^= 1;
+    fs::write(log, bytes).expect("it is written");
+    assert_serves_the_state(&mut site, 0).await;
+    assert!(site.log(0).contains(DISCARDS), "{}", site.log(0));
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! `lockd restore` from each kind of source, with TLS and a policy, while no client is stopped.
 
+use super::recovery::script;
 use super::scene::{Scene, Source};
 use super::site::{CLUSTER, PAIR, Site};
 
@@ -77,42 +78,53 @@ async fn a_restore_from_a_pairs_backup_turns_it_into_a_cluster() {
 }
 
 #[tokio::test]
-async fn an_old_member_that_returns_is_refused_by_clients_and_told_to_stop() {
-    const OLD: usize = 2;
-    let mut site = Site::start(CLUSTER).await;
-    site.sh("lockc lock pause; lockc backup saved.json");
-    site.kill_all();
-    site.sh("rm -r data0 data1");
-    site.sh(&site.restore_line(0, "saved.json --wait 100ms"));
+async fn a_pause_takes_the_place_of_what_the_source_has_until_the_operator_ends_it() {
+    let mut site = Site::start(&CLUSTER[..1]).await;
+    site.sh(
+        "lockc lock flag; lockc run --at-least 1h --shared spaced -- true
+         lockc acquire --lease 1h ticket; lockc acquire --lease 1h other",
+    );
+    site.kill(0);
+    site.sh("mv data0 old");
+    let paused = ["flag", "spaced", "ticket", "db/migrate"];
+    let options = paused.map(|it| format!("--pause {it}")).join(" ");
+    let said = site.sh(&site.restore_line(0, &format!("old --wait 100ms {options}")));
+    assert!(said.contains("`other` stays") && !said.contains("`ticket` stays"));
     site.start_one(0).await;
+    let other = site.sh("lockc show other");
+    assert!(other.contains("retained until") && !other.contains("released"));
+    for name in paused {
+        assert_eq!(
+            site.json(&format!("lockc show --json {name}"))["state"],
+            "plain"
+        );
+    }
 
-    // It returns while the second server is down, then empty, and then a member of the new cluster.
-    assert_is_told_to_stop(&mut site, OLD).await;
-    site.start_one(1).await;
-    assert_is_told_to_stop(&mut site, OLD).await;
-    site.sh(&format!("lockc members add {}", site.addresses[1]));
-    assert_is_told_to_stop(&mut site, OLD).await;
-
-    site.sh(&format!("rm -r data{OLD}"));
-    site.join(OLD).await;
-    site.until_whole().await;
-    site.exits("lockc lock pause", 1, &[]).await;
+    let job = site.background("exec lockc run --once v42 --remember 1d db/migrate -- false");
+    site.sh(&script("\"exported_at\""));
+    let unlocks = said.lines().filter(|it| it.contains("lockc unlock"));
+    assert_eq!(
+        unlocks.map(|it| site.sh(it)).collect::<Vec<_>>(),
+        ["true"; 4]
+    );
+    assert_eq!(job.ended().await.code, Some(0));
+    site.sh("for it in flag spaced ticket; do lockc run -n $it -- true; done");
 }
 
-/// Starts an old member, checks what it and a new client say, and stops it.
-async fn assert_is_told_to_stop(site: &mut Site, old: usize) {
-    site.start_one(old).await;
-    site.logs(old, "belongs to another cluster").await;
-    site.logs(old, "has not served for").await;
-    let refused = site.exits("lockc lock a", 2, &["mixes two clusters"]).await;
-    let status = site.sh("lockc status 2>&1 || true");
-    let log = site.log(old);
-    assert!(log.contains("stop this server"), "{log}");
-    for said in [log, refused.stderr, status] {
-        let misleads = said.contains("members init") || said.contains("members remove");
-        assert!(!misleads, "{said}");
-    }
-    site.terminate(old).await;
+#[tokio::test]
+async fn a_restore_from_a_cluster_that_nobody_has_used_leaves_the_tokens_at_the_clock() {
+    let mut site = Site::start(&CLUSTER[..1]).await;
+    site.terminate(0).await;
+    site.sh("mv data0 old");
+    let said = site.sh(&site.restore_line(0, "old --wait 100ms"));
+    assert!(!said.contains("1970"), "{said}");
+    site.start_one(0).await;
+    let token = site.json("lockc run a -- printenv LOCK_TOKEN").as_u64();
+    let soon = site
+        .json("date +%s")
+        .as_u64()
+        .map(|it| (it + 60) * 1_000_000);
+    assert!(token < soon, "{token:?}");
 }
 
 #[tokio::test]
@@ -130,4 +142,15 @@ async fn the_help_and_the_status_after_a_loss_name_the_restore() {
         .split_once("some servers have no data")
         .expect(&status);
     assert!(advice.contains("lockd restore"), "{status}");
+
+    site.kill(2);
+    site.sh("rm -r data2");
+    site.start_one(2).await;
+    site.logs(2, "belongs to no cluster yet").await;
+    let call = site.exits("lockc --timeout 1s lock a", 69, &[]).await;
+    for said in [site.log(2), site.sh("lockc status"), call.stderr] {
+        let said = said.split_whitespace().collect::<Vec<_>>().join(" ");
+        let ways = ["members add", "lockd restore", "members init"];
+        assert!(ways.iter().all(|it| said.contains(it)), "{said}");
+    }
 }

@@ -72,7 +72,7 @@ impl Site {
         site
     }
 
-    async fn initialize(&self) {
+    pub(super) async fn initialize(&self) {
         if self.size() != 2 {
             self.sh("lockc members init");
         }

@@ -14,7 +14,7 @@ use rustix::process::geteuid;
 use super::check::check_files;
 use super::names::{LOCK, is_data, is_own};
 use super::system::{SystemDisk, sync_directory};
-use super::{Disk, DiskError, DiskId, Format, Identity};
+use super::{Disk, DiskError, DiskId, Format, Identity, Recovered};
 
 /// Prefixes of the entries that file systems and storage servers create. Other hidden files suggest
 /// somebody's home directory.
@@ -66,8 +66,8 @@ impl DataDir {
     }
 
     /// Checks the directory and its files as a start does, and changes nothing. Returns none if it
-    /// is new. Another process may use it.
-    pub(crate) fn check(path: &Path) -> Result<Option<Identity>, DiskError> {
+    /// is new, and of its log only the newest entries. Another process may use it.
+    pub(crate) fn check(path: &Path) -> Result<Option<(Identity, Recovered)>, DiskError> {
         let existing = path.ancestors().find(|path| path.exists());
         let existing = existing.unwrap_or_else(|| Path::new("."));
         access(existing, Access::WRITE_OK | Access::EXEC_OK)
@@ -77,11 +77,12 @@ impl DataDir {
         }
         let identity = identity(path)?;
         must_restrict(path, identity.is_none())?;
-        if let Some(identity) = &identity {
-            let disk: Arc<dyn Disk> = Arc::new(SystemDisk::new(path, None)?);
-            check_files(&disk, identity)?;
-        }
-        Ok(identity)
+        let Some(identity) = identity else {
+            return Ok(None);
+        };
+        let disk: Arc<dyn Disk> = Arc::new(SystemDisk::new(path, None)?);
+        let log = check_files(&disk, &identity)?;
+        Ok(Some((identity, log)))
     }
 
     /// Reads the identity of a disk that no other server uses.

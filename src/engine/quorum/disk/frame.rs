@@ -124,12 +124,24 @@ impl<'a> Frames<'a> {
 
     /// Whether a valid header follows a damaged frame.
     pub(super) fn is_followed(&self) -> bool {
+        let mut offsets = (self.offset..self.written()).step_by(8).skip(1);
+        offsets.any(|offset| self.header(offset).is_some())
+    }
+
+    /// Whether a part of a frame stands where the frames end.
+    pub(super) fn is_torn(&self) -> bool {
+        let is_marked = self.ends_with(Mark::Synced) || self.ends_with(Mark::Continued);
+        !is_marked && self.written() > self.offset
+    }
+
+    /// The length of the file without its final zeros.
+    fn written(&self) -> u64 {
         let mut written = self.file;
         while let Some(rest) = written.strip_suffix(&[0; 4_096]) {
             written = rest; // A new segment is mostly zeros, so they are skipped by the page.
         }
-        let mut offsets = (self.offset..written.len() as u64).step_by(8).skip(1);
-        offsets.any(|offset| self.header(offset).is_some())
+        let last = written.iter().rposition(|byte| *byte != 0);
+        last.map_or(0, |last| last as u64 + 1)
     }
 }
 

@@ -334,6 +334,10 @@ impl SnapshotFile {
         self.chunks().try_for_each(|chunk| chunk.map(drop))
     }
 
+    pub(super) fn drop_cache(&self) {
+        self.0.file.drop_cache();
+    }
+
     /// Whether `other` is the same file, and not only of the same entry.
     pub(crate) fn is(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)

@@ -179,6 +179,12 @@ impl DiskFile for SystemFile {
         Ok(id_of(&metadata))
     }
 
+    #[cfg(target_os = "linux")]
+    fn drop_cache(&self) {
+        // An error only means that the reads may come from the cache.
+        let _ = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed);
+    }
+
     fn modified(&self) -> Option<SystemTime> {
         self.file.metadata().and_then(|it| it.modified()).ok()
     }

@@ -8,5 +8,6 @@ mod log;
 mod presence;
 mod properties;
 mod purge;
+mod scrub;
 mod snapshot;
 mod writer;

@@ -159,6 +159,10 @@ impl Wal {
         if recovered.continues(last) {
             return Ok(());
         }
+        if !recovered.entries.is_empty() {
+            let index = last.index;
+            tracing::info!("discarding the log, which the snapshot up to entry {index} replaces");
+        }
         self.write(&[Change::TruncateAfter(Some(last.index)), Change::Purge(last)])?;
         recovered.entries.clear();
         recovered.purged = Some(last);

@@ -5,7 +5,7 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::time::Instant;
 
 use super::Consensus;
-use crate::types::MemberId;
+use crate::types::{ClusterId, MemberId};
 
 /// The contact with a member that replies.
 #[derive(Debug, Clone, Copy)]
@@ -50,6 +50,13 @@ impl Consensus {
     pub(in crate::engine::quorum) fn is_displaced(&self, member: MemberId) -> bool {
         let health = self.links.health(member);
         health.is_some_and(|health| health.is_in_other_cluster)
+    }
+
+    /// The cluster that has the address of `member`, if the members that this one still reaches
+    /// are no majority. With a majority, they are only between two leaders.
+    pub(in crate::engine::quorum) fn displaced_by(&self, member: MemberId) -> Option<ClusterId> {
+        let other = self.links.health(member)?.other_cluster;
+        other.filter(|_| !self.reaches_majority())
     }
 
     pub(in crate::engine::quorum) fn has_connected_majority(&self) -> bool {

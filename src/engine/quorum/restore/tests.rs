@@ -33,6 +33,7 @@ fn begin(disk: &SimulatedDisk, state: SavedState) -> Result<PendingRestore, Targ
         address: address(),
         start: DATE,
         wait: Duration::from_secs(10),
+        pauses: Vec::new(),
     };
     let dir = RestoreDir::on(Arc::new(disk.clone()));
     let filled = dir.and_then(|dir| PendingRestore::fill(dir, state, plan));
@@ -158,7 +159,7 @@ fn each_retention_counts_down_from_when_its_time_was_last_replicated() {
         let holder = SavedHolder::of_record(name.parse().unwrap(), DATE, Lifetime::DAY);
         state.add_retained(holder).unwrap();
     }
-    let machine = state.into_machine(ClusterId(1), DATE, Duration::ZERO);
+    let machine = state.into_machine(ClusterId(1), DATE, Duration::ZERO, &[]);
     let holder =
         |machine: &Machine, name: &str| machine.show(&name.parse().unwrap()).entries[0].clone();
     let token = holder(&machine, "a/.once/log").token.unwrap();
@@ -179,8 +180,8 @@ fn each_retention_counts_down_from_when_its_time_was_last_replicated() {
         }));
     }
     let state = replay.finish().unwrap();
-    assert_eq!(state.date(), UnixTime(DATE.0 + 3_000));
-    let machine = state.into_machine(ClusterId(2), UnixTime(DATE.0 + 4_001), Duration::ZERO);
+    assert_eq!(state.date(), Some(UnixTime(DATE.0 + 3_000)));
+    let machine = state.into_machine(ClusterId(2), UnixTime(DATE.0 + 4_001), Duration::ZERO, &[]);
     let left = |name| holder(&machine, name).retained_for.unwrap().as_secs();
     assert_eq!(left("a/.once/snapshot"), 86_400 - 3_900);
     assert_eq!(left("a/.once/log"), 2_000);

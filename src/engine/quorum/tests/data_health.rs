@@ -11,7 +11,7 @@ use crate::engine::quorum::disk::simulated::SimulatedDisk;
 use crate::engine::quorum::tests::fixtures::{Log, Member, TIMEOUT, cluster};
 use crate::rpc::without_deadline;
 use crate::testkit::wait_within;
-use crate::transport::Network;
+use crate::transport::{MemoryNetwork, Network};
 use crate::types::MemberId;
 
 fn snapshot_name(member: &Member) -> Option<String> {
@@ -68,6 +68,25 @@ async fn a_member_reports_a_lost_identity_within_15_seconds_and_goes_on_serving(
     assert_eq!(log.text().matches("`lockc backup` now").count(), 2);
     assert!(follower.clerk(&network).await.lock("a").await.unwrap());
     assert_eq!(leader.leads().await, Some(3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_finds_damage_in_its_log_every_hour_and_reports_it_until_it_is_gone() {
+    let network: Arc<dyn Network> = Arc::new(MemoryNetwork::default());
+    let member = start_new(&network).await;
+    let flip = || member.disk.tamper("log-00000001", |bytes| bytes[30] ^= 1);
+    let fault = async |after| {
+        sleep(Duration::from_mins(after)).await;
+        member.status(&network).await.data_fault
+    };
+    for _ in 0..2 {
+        flip();
+        assert_eq!(fault(29).await, None);
+        let found = fault(32).await.unwrap();
+        assert!(found.contains("log-00000001 is damaged"), "{found}");
+        flip();
+        assert_eq!(fault(2).await, None);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,16 +2,17 @@
 
 use std::future::pending;
 use std::sync::Arc;
+use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tracing::Level;
 
-use crate::administration::Refused;
+use crate::administration::{Refused, form};
 use crate::engine::quorum::tests::fixtures::{Log, Member, TIMEOUT, cluster};
 use crate::engine::simulated::SimulatedDisk;
 use crate::rpc::{DialError, Purpose, Rejection, dial, without_deadline};
 use crate::server::{Server, member::MemberOptions};
-use crate::testkit::wait_within;
+use crate::testkit::{wait_until, wait_within};
 use crate::transport::{Addr, Network};
 use crate::types::{ClusterId, MemberId};
 
@@ -116,4 +117,28 @@ async fn a_member_that_restarts_on_a_stale_copy_is_reported_and_harms_no_other()
     wait_within("the leader reports the loss", TIMEOUT, is_reported).await;
     assert_eq!(leader.clerk(&network).await.unlock("a").await, Ok(true));
     assert_eq!(leader.leads().await, Some(3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_is_displaced_by_another_cluster_only_if_it_reaches_no_majority() {
+    let (network, _, [leader, second, third]) = cluster().await;
+    for member in [&second, &third] {
+        member.disk.delay(Duration::from_secs(2));
+    }
+    leader.task.abort();
+    sleep(Duration::from_millis(1)).await;
+    let disk = SimulatedDisk::new(9 << 32);
+    let stranger = Member::start(&network, leader.address.clone(), disk).await;
+    let other = form(&network, &[stranger.address]).await.unwrap();
+    let sees_other = async || {
+        let status = second.status(&network).await;
+        assert_eq!(status.displaced_by, None);
+        let reason = status.reason.unwrap_or_default();
+        reason.contains("belongs to another cluster")
+    };
+    wait_until("the election lasts", TIMEOUT, sees_other).await;
+
+    third.task.abort();
+    let is_displaced = async || second.status(&network).await.displaced_by == Some(other);
+    wait_until("it is displaced", TIMEOUT, is_displaced).await;
 }

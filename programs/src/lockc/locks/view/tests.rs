@@ -171,7 +171,7 @@ fn a_lock_that_is_retained_is_told_with_the_time_when_it_is_released() {
     );
     lock.entries[0].is_left = true;
     assert!(
-        headline(&lock, now).contains(", released, but retained until about 1970-01-01 00:01:00"),
+        headline(&lock, now).contains(" second, retained until about 1970-01-01 00:01:00"),
         "{}",
         headline(&lock, now)
     );

@@ -9,6 +9,7 @@ use lockservice::testkit::wait_until;
 use lockservice_test_support::launch::Launch;
 
 use crate::support::group::{Group, TIMEOUT};
+use crate::support::preload;
 
 /// Writes more than a segment of the log, and with a memory limit, several snapshots.
 async fn fill_log(clerk: &Clerk) {
@@ -90,6 +91,47 @@ async fn a_leader_with_a_damaged_snapshot_fails_its_check_and_rewrites_it_for_a_
     assert!(metrics.contains("\nlockd_snapshot_read_errors_total 1"));
     let file = format!("{}/snapshot-", group.data_dir(0).display());
     assert!(group.log(0).contains(&file), "{}", group.log(0));
+}
+
+#[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
+async fn members_find_damage_by_themselves_rewrite_a_snapshot_and_report_a_log() {
+    let mut group = Group::cluster();
+    let library = preload::compile(&group, include_str!("../../cli/jobs/jumping_clock.c"));
+    for member in 0..3 {
+        let lockd = group.bootstrapping(member).args(["--max-memory=40MiB"]);
+        group.serve(member, lockd.env("LD_PRELOAD", &library)).await;
+    }
+    group.wait_until_whole();
+    let clerk = group.clerk().await;
+    fill_log(&clerk).await;
+    clerk.close().await;
+    wait_until("both checks find the damage", TIMEOUT, async || {
+        damage_snapshots(&group);
+        damage_logs(&group, 1);
+        check(&group, 0).await.0 == Some(2) && check(&group, 1).await.0 == Some(2)
+    })
+    .await;
+    group.wait_until_whole();
+
+    fs::write(group.path().join("monotonic"), "1").expect("a day passes");
+    group.logs(0, "a new snapshot has replaced").await;
+    group.logs(1, "would not survive a restart").await;
+    assert_eq!(check(&group, 0).await.0, Some(0));
+    let status = group.wait_for_status("the members serve", |it| it["serves"] == true);
+    assert_eq!(status["whole"], false);
+    assert!(group.log(1).contains("/log-") && !group.log(2).contains("damaged"));
+}
+
+/// Overwrites some bytes of the first frame of each segment.
+fn damage_logs(group: &Group, member: usize) {
+    let entries = fs::read_dir(group.data_dir(member)).expect("a directory");
+    for entry in entries.flatten() {
+        let is_segment = entry.file_name().to_string_lossy().starts_with("log-");
+        if is_segment && let Ok(file) = fs::File::options().write(true).open(entry.path()) {
+            file.write_at(b"damage", 30).expect("it is written");
+        }
+    }
 }
 
 /// Overwrites some bytes of the last chunk, so the beginning of the file stays intact.

@@ -33,7 +33,8 @@ fn written() -> SimulatedDisk {
 
 fn check(disk: impl Disk + 'static) -> Result<(), String> {
     let disk: Arc<dyn Disk> = Arc::new(disk);
-    check_files(&disk, &IDENTITY).map_err(|error| error.to_string())
+    let checked = check_files(&disk, &IDENTITY);
+    checked.map(drop).map_err(|error| error.to_string())
 }
 
 fn start(disk: SimulatedDisk) -> Result<(), String> {
@@ -79,7 +80,8 @@ fn a_check_changes_nothing_and_a_start_only_its_own_files() {
 #[test]
 fn a_check_keeps_less_than_the_log_in_memory() {
     let disk = written();
-    let kept = verify(&disk, &IDENTITY).expect("no damage").entries;
+    let kept = verify(&disk, &IDENTITY, &|_| Ok(()));
+    let kept = kept.expect("no damage").entries;
     let (_, all) = open(&disk).expect("no damage");
     assert!(kept.len() < all.entries.len());
 }
@@ -132,6 +134,20 @@ fn a_check_tolerates_a_segment_that_is_purged_meanwhile() {
     let (wal, _) = open(&disk).expect("no damage");
     let server = Mutex::new(Some(wal));
     assert_eq!(check(Purging { disk, server }), Ok(()));
+}
+
+#[test]
+fn a_check_reads_on_into_a_segment_that_is_begun_meanwhile() {
+    let disk = written();
+    let server = Mutex::new(Some(open(&disk).expect("no damage").0));
+    let go_on = |_: &dyn DiskFile| {
+        let wal = server.lock().expect("no panic").take();
+        let append = Change::Append(vec![entry(5, 48, 2_000)]);
+        wal.map_or(Ok(()), |mut wal| wal.write(&[append]))
+    };
+    let files = disk.names().len();
+    let log = verify(&disk, &IDENTITY, &go_on).expect("no damage");
+    assert_eq!((log.last(), disk.names().len()), (Some(48), files + 1));
 }
 
 #[test]

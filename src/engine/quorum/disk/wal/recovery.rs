@@ -43,6 +43,14 @@ pub(super) fn recover(disk: &dyn Disk, identity: &Identity) -> Result<Option<Log
     let Some(log) = replay.log(disk, identity)? else {
         return Ok(None);
     };
+    if replay.is_torn {
+        tracing::warn!(
+            "discarding the end of {} from byte {} on: it is not whole, as after a crash during a \
+             write, which was then never acknowledged",
+            log.current.file.path().display(),
+            log.current.end
+        );
+    }
     write_again(&*log.current.file, replay.last_frame, log.current.end)?;
     disk.sync()?;
     Ok(Some(log))
@@ -56,13 +64,18 @@ pub(in crate::engine::quorum::disk) fn read(
     Replay::default().recovered(disk, identity)
 }
 
+/// Is called before a segment is read.
+type BeforeRead<'a> = &'a dyn Fn(&dyn DiskFile) -> Result<(), DiskError>;
+
 /// Like [`read`], but returns only the newest entries.
 pub(in crate::engine::quorum::disk) fn verify(
     disk: &dyn Disk,
     identity: &Identity,
+    before_read: BeforeRead<'_>,
 ) -> Result<Recovered, DiskError> {
     let replay = Replay {
         forgets_entries: true,
+        before_read: Some(before_read),
         ..Replay::default()
     };
     replay.recovered(disk, identity)
@@ -78,20 +91,23 @@ fn write_again(file: &dyn DiskFile, from: u64, to: u64) -> Result<(), DiskError>
 }
 
 /// The result of the segments that were read.
-#[derive(Debug, Default)]
-struct Replay {
+#[derive(Default)]
+struct Replay<'a> {
     recovered: Recovered,
     oldest: u64,
     /// Where the last frame begins, in the last segment.
     last_frame: u64,
     /// Whether a segment follows the last one.
     is_continued: bool,
+    /// Whether the last segment has bytes after its last frame that are no mark.
+    is_torn: bool,
     /// Whether to keep only the entries of one segment. A check shares the memory limit of the
     /// server that it runs beside.
     forgets_entries: bool,
+    before_read: Option<BeforeRead<'a>>,
 }
 
-impl Replay {
+impl Replay<'_> {
     fn recovered(mut self, disk: &dyn Disk, identity: &Identity) -> Result<Recovered, DiskError> {
         let log = self.log(disk, identity)?;
         Ok(log.map_or_default(|log| log.recovered))
@@ -111,8 +127,10 @@ impl Replay {
 
         let mut current = self.segment(disk, identity.disk, first, None)?;
         let mut closed = VecDeque::new();
-        for number in first + 1..=last {
-            if !numbers.contains(&number) {
+        // A server that runs may have begun further segments since they were listed.
+        while current.number < last || self.is_continued {
+            let number = current.number + 1;
+            if !numbers.contains(&number) && !disk.list()?.contains(&segment_name(number)) {
                 return Err(disk.missing(&segment_name(number)));
             }
             let last = self.recovered.last();
@@ -125,9 +143,6 @@ impl Replay {
         }
         if self.oldest < first {
             return Err(disk.missing(&segment_name(self.oldest)));
-        }
-        if self.is_continued {
-            return Err(disk.missing(&segment_name(last + 1)));
         }
         Ok(Some(Log {
             closed,
@@ -145,6 +160,7 @@ impl Replay {
         previous: Option<&Segment>,
     ) -> Result<Segment, DiskError> {
         let file = disk.open(&segment_name(number))?;
+        self.before_read.map_or(Ok(()), |it| it(&*file))?;
         let content = read_range(&*file, 0, file.size()?)?;
         let mut frames = Frames::new(&content, Segment::seed(id, number));
 
@@ -174,6 +190,7 @@ impl Replay {
             return Err(file.damaged(offset, NOT_WHOLE));
         }
         self.is_continued = frames.ends_with(Mark::Continued);
+        self.is_torn = frames.is_torn();
         Ok(Segment {
             number,
             bytes,

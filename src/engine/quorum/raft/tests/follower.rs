@@ -46,7 +46,7 @@ async fn start(disk: &SimulatedDisk) -> (Consensus, watch::Receiver<RaftState>) 
     let consensus = joined.unwrap();
     let (tell, state) = watch::channel(RaftState::default());
     let running = consensus.clone();
-    tokio::spawn(async move { running.run(&tell).await });
+    tokio::spawn(async move { running.run(&tell, async {}).await });
     (consensus, state)
 }
 

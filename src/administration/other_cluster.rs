@@ -1,0 +1,148 @@
+//! Checks that no listed server has another cluster, before a restored one serves. That cluster
+//! would renew the old holders' leases, and grant the same locks.
+//!
+//! The question is that of `lockc status`, which no access policy denies.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::TryFutureExt as _;
+use futures::future::join_all;
+use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::ReachError;
+use crate::rpc::{Batcher, DialError, Purpose, open, without_deadline};
+use crate::service::{Extensible, LockServiceClient, RoleName};
+use crate::transport::{Addr, Network};
+use crate::types::ClusterId;
+
+/// How long a server may take to answer. 3 s: four round trips of 300 ms, and some to spare.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A listed server has the data of another cluster, or may have it.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum OtherCluster {
+    /// That cluster grants locks.
+    #[error(
+        "cluster {1} serves at {0}, so this server needs no restore: stop it, empty its data \
+         directory, and add it to that cluster, as \"Replace a server\" in the manual says. Only \
+         to give that cluster up, stop all its servers for good, and repeat the restore"
+    )]
+    Serves(Addr, ClusterId),
+    /// That server has no leader, or was restored too.
+    #[error(
+        "the server at {0} runs with the data of cluster {1}: if a majority of that cluster has \
+         its data, start those members, as no restore is needed. Otherwise stop that server, and \
+         move its data away: only one server is restored, and the others join it empty"
+    )]
+    HasData(Addr, ClusterId),
+    /// The server hangs, or rejects the connection.
+    #[error(
+        "cannot tell whether the server at {0} has the data of another cluster: {1}; remove that \
+         cause, or stop that server"
+    )]
+    Unknown(Addr, String),
+}
+
+/// The servers of a list, and the ways to reach them.
+#[derive(Debug)]
+pub struct ListedServers {
+    /// Their addresses.
+    pub addresses: Vec<Addr>,
+    /// The network that they are asked over.
+    pub network: Arc<dyn Network>,
+    /// The same without TLS. A lost machine is as silent as a server that hangs in a handshake, but
+    /// it accepts no connection.
+    pub plain: Arc<dyn Network>,
+}
+
+impl ListedServers {
+    /// Checks that each server is unreachable, has no cluster, or has the cluster `own`.
+    ///
+    /// # Errors
+    ///
+    /// [`OtherCluster`]. A server that serves is named before any other.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: it changes nothing.
+    pub async fn check(&self, own: Option<ClusterId>) -> Result<(), OtherCluster> {
+        let checked = join_all(self.addresses.iter().map(|it| self.check_one(it, own))).await;
+        let found = checked.into_iter().filter_map(Result::err);
+        let first = found.min_by_key(|it| !matches!(it, OtherCluster::Serves(..)));
+        first.map_or(Ok(()), Err)
+    }
+
+    async fn check_one(&self, address: &Addr, own: Option<ClusterId>) -> Result<(), OtherCluster> {
+        use DialError::{Broken, NotAsked, Refused, Unreachable};
+        let (asked, connected) = tokio::join!(
+            timeout(TIMEOUT, self.ask(address, own)),
+            timeout(TIMEOUT, self.plain.connect(address).map_ok(drop))
+        );
+        let accepts = matches!(connected, Ok(Ok(())));
+        let unknown = |why| Err(OtherCluster::Unknown(address.clone(), why));
+        match asked {
+            Ok(Ok(other)) => other.map_or(Ok(()), Err),
+            // A proxy accepts the connection for a server that is down, and then closes it.
+            Ok(Err(ReachError::Dial(Refused(_) | NotAsked(_) | Broken(_)))) => Ok(()),
+            Ok(Err(ReachError::Dial(Unreachable(_)))) | Err(_) if !accepts => Ok(()),
+            Ok(Err(error)) => unknown(error.to_string()),
+            Err(_) => unknown("no answer".to_owned()),
+        }
+    }
+
+    async fn ask(
+        &self,
+        address: &Addr,
+        own: Option<ClusterId>,
+    ) -> Result<Option<OtherCluster>, ReachError> {
+        let (stream, cluster) = open(&*self.network, address, Purpose::Operator).await?;
+        let Some(cluster) = cluster.filter(|it| Some(*it) != own) else {
+            return Ok(None);
+        };
+        let (batcher, dispatch) = Batcher::over(stream, 1);
+        let client = LockServiceClient::from(batcher);
+        let _dispatch = AbortOnDropHandle::new(tokio::spawn(dispatch));
+        let Extensible(status) = client.status(without_deadline()).await?;
+        Ok(Some(if status.role == RoleName::Starting {
+            OtherCluster::HasData(address.clone(), cluster)
+        } else {
+            OtherCluster::Serves(address.clone(), cluster)
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, TcpStream};
+
+    use rustix::net::listen;
+
+    use super::*;
+    use crate::transport::SystemNetwork;
+
+    #[tokio::test]
+    #[cfg_attr(
+        not(target_os = "linux"),
+        ignore = "needs a backlog that drops packets"
+    )]
+    async fn a_silent_host_is_gone_and_a_server_that_hangs_is_not() {
+        let [silent, hung] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port"));
+        // Once its backlog is full, a socket answers as little as a host that is off.
+        listen(&silent, 0).expect("it listens");
+        let _waiting = TcpStream::connect(silent.local_addr().expect("an address"));
+        let check = async |listener: &TcpListener| {
+            let address = listener.local_addr().expect("an address").to_string();
+            let listed = ListedServers {
+                addresses: vec![Addr::Tcp(address)],
+                network: Arc::new(SystemNetwork::default()),
+                plain: Arc::new(SystemNetwork::default()),
+            };
+            listed.check(None).await
+        };
+        let (silent, hung) = tokio::join!(check(&silent), check(&hung));
+        assert_eq!(silent, Ok(()));
+        assert!(matches!(hung, Err(OtherCluster::Unknown(..))), "{hung:?}");
+    }
+}
