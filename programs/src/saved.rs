@@ -91,6 +91,7 @@ struct File {
     #[serde(default)]
     truncated: bool,
     highest_token: Option<u64>,
+    earlier_clock: Option<u64>,
     checksum: Option<String>,
     unowned: Option<Vec<LockName>>,
     retained: Option<Vec<Retained>>,
@@ -126,6 +127,9 @@ pub(crate) fn format(
             backup.checksum(now, records)
         )
         .expect("a string takes it");
+        if let Some(UnixTime(clock)) = backup.earlier_clock {
+            write!(text, ",\"earlier_clock\":{clock}").expect("a string takes it");
+        }
         push_list(&mut text, "unowned", &backup.unowned);
         push_list(&mut text, "retained", &backup.retained);
     }
@@ -190,6 +194,7 @@ impl SavedFile {
             (None, None, None, None) => None,
             (Some(_), Some(token @ ..TOKEN_LIMIT), Some(unowned), Some(retained)) => Some(Backup {
                 highest_token: Token::new(token),
+                earlier_clock: file.earlier_clock.map(UnixTime),
                 unowned,
                 retained,
             }),
@@ -231,6 +236,7 @@ impl SavedFile {
             .backup
             .unwrap_or_else(|| Backup::of(&[], Token::new(0)));
         let mut state = SavedState::new(date, backup.highest_token);
+        state.set_earlier_clock(backup.earlier_clock);
         for name in backup.unowned {
             state.add_unowned(name)?;
         }

@@ -52,7 +52,10 @@ pub enum CommandError {
         address: Addr,
     },
     /// The listed servers belong to different clusters.
-    #[error("the list of servers mixes two clusters, at {one} and {other}; nothing was changed")]
+    #[error(
+        "the list of servers mixes two clusters, at {one} and {other}; nothing was changed. \
+         Correct the list, or stop the server that has the wrong data"
+    )]
     Mixed {
         /// A server of one cluster.
         one: Addr,

@@ -3,11 +3,12 @@
 //!
 //! The question is that of `lockc status`, which no access policy denies.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::TryFutureExt as _;
-use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use futures::{StreamExt as _, TryFutureExt as _};
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -27,7 +28,8 @@ pub enum OtherCluster {
     #[error(
         "cluster {1} serves at {0}, so this server needs no restore: stop it, empty its data \
          directory, and add it to that cluster, as \"Replace a server\" in the manual says. Only \
-         to give that cluster up, stop all its servers for good, and repeat the restore"
+         to give that cluster up, stop all its servers for good, empty this server's data \
+         directory, and repeat the restore"
     )]
     Serves(Addr, ClusterId),
     /// That server has no leader, or was restored too.
@@ -68,10 +70,19 @@ impl ListedServers {
     ///
     /// Safe: it changes nothing.
     pub async fn check(&self, own: Option<ClusterId>) -> Result<(), OtherCluster> {
-        let checked = join_all(self.addresses.iter().map(|it| self.check_one(it, own))).await;
-        let found = checked.into_iter().filter_map(Result::err);
-        let first = found.min_by_key(|it| !matches!(it, OtherCluster::Serves(..)));
-        first.map_or(Ok(()), Err)
+        let check = |(index, it)| self.check_one(it, own).map_err(move |found| (index, found));
+        let checks = self.addresses.iter().enumerate().map(check);
+        let mut checks: FuturesUnordered<_> = checks.collect();
+        // The order of the list keeps the answer the same from one check to the next.
+        let mut found = BTreeMap::new();
+        while let Some(checked) = checks.next().await {
+            match checked {
+                Ok(()) => {}
+                Err((_, serves @ OtherCluster::Serves(..))) => return Err(serves),
+                Err((index, other)) => drop(found.insert(index, other)),
+            }
+        }
+        found.into_values().next().map_or(Ok(()), Err)
     }
 
     async fn check_one(&self, address: &Addr, own: Option<ClusterId>) -> Result<(), OtherCluster> {

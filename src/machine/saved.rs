@@ -27,6 +27,8 @@ const ISSUER: ServerId = ServerId::A;
 pub struct SavedState {
     machine: Machine,
     date: UnixTime,
+    /// The date by a clock that was earlier when the state was saved.
+    earlier_clock: Option<UnixTime>,
     /// The holders that are added get new tokens, so the machine's number is higher.
     highest: Token,
     countdowns: Countdowns,
@@ -120,8 +122,15 @@ impl SavedState {
             highest: machine.highest_token(),
             machine,
             date,
+            earlier_clock: None,
             countdowns,
         }
+    }
+
+    /// Counts the tokens since the state was saved from `clock`. The date may be from a clock that
+    /// was ahead, and would hide them.
+    pub const fn set_earlier_clock(&mut self, clock: Option<UnixTime>) {
+        self.earlier_clock = clock;
     }
 
     /// Adds an unowned lock.
@@ -257,7 +266,9 @@ impl SavedState {
     /// A number above the tokens that the old servers may have granted after the state was saved.
     /// They used at most one for each microsecond, also if their tokens were ahead of the clock.
     fn token_floor(&self, start: UnixTime) -> OpNumber {
-        let age = self.date().map_or(0, |date| start.0.saturating_sub(date.0));
+        let dates = self.date().into_iter().chain(self.earlier_clock);
+        let age = dates.map(|date| start.0.saturating_sub(date.0)).max();
+        let age = age.unwrap_or(0);
         let used = Token::floor_at(UnixTime(age).time());
         let floor = self.highest.0.saturating_add(used.0);
         OpNumber(floor.min(Token::MAX_RAISED.0))

@@ -189,9 +189,9 @@ pub struct ServerStatus {
     #[serde(default)]
     pub opens_in: Option<Duration>,
     /// The cluster that has taken the place of this member's, as after a restore. It has the
-    /// address of one of the members, and the others that this one reaches are no majority. For a
-    /// restored server, it is the cluster that serves at a listed address. A clerk whose list has
-    /// that cluster skips this server.
+    /// address of one of the members, the others that this one reaches are no majority, and this
+    /// one has not served since it started. For a restored server, it is the cluster that serves at
+    /// a listed address. A clerk whose list has that cluster skips this server.
     #[serde(default)]
     pub displaced_by: Option<ClusterId>,
     /// When this process asked for the status, and when it had it.

@@ -68,9 +68,13 @@ async fn take(client: &mut LazyClient) -> Result<String, Failure> {
         locks,
         cluster,
         date,
+        earlier_clock,
         highest_token,
     } = list_all(client, "").await?;
-    let backup = Backup::of(&locks, highest_token);
+    let backup = Backup {
+        earlier_clock,
+        ..Backup::of(&locks, highest_token)
+    };
     let records: Vec<_> = locks.iter().flat_map(Success::retained).collect();
     Ok(saved::format(&records, Some(&backup), cluster, date))
 }

@@ -1,6 +1,6 @@
 //! A listing for a backup or an export: complete, of one cluster, and dated.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use super::lazy_client::{Failure, LazyClient};
 use super::survey::{Wait, leading, survey};
@@ -16,6 +16,8 @@ pub(super) struct Listing {
     /// The later of this machine's clock and the leader's. Too early a date would end the records
     /// early.
     pub(super) date: UnixTime,
+    /// The other of those clocks, if they differ.
+    pub(super) earlier_clock: Option<UnixTime>,
     pub(super) highest_token: Token,
 }
 
@@ -24,11 +26,11 @@ pub(super) struct Listing {
 pub(super) async fn list_all(client: &mut LazyClient, prefix: &str) -> Result<Listing, Failure> {
     let clerk = client.clerk().await?;
     check_sees_all(&clerk, prefix).await?;
-    let before = ask_servers(client).await?.cluster;
+    let before = ask_servers(client, &clerk).await?.cluster;
     let locks = clerk.list(prefix).await?;
     // The policy may have been reloaded, or another server may have taken over.
     check_sees_all(&clerk, prefix).await?;
-    let listing = ask_servers(client).await?;
+    let listing = ask_servers(client, &clerk).await?;
     if listing.cluster != before {
         return Err(Failure::StateLost(before, listing.cluster));
     }
@@ -45,14 +47,20 @@ pub(super) async fn list_all(client: &mut LazyClient, prefix: &str) -> Result<Li
 }
 
 /// Returns a listing without locks.
-async fn ask_servers(client: &LazyClient) -> Result<Listing, Failure> {
-    let reports = survey(&client.cluster, client.timeout, Wait::ForLeader).await;
+async fn ask_servers(client: &LazyClient, clerk: &Clerk) -> Result<Listing, Failure> {
+    let mut reports = survey(&client.cluster, client.timeout, Wait::ForLeader).await;
+    if leading(&reports).is_none() {
+        // The identity's quota may leave no connection beside those of the clerk.
+        reports = clerk.status().await;
+    }
     let listing = leading(&reports).and_then(|status| {
-        let clock = UNIX_EPOCH + status.clock.unwrap_or_default();
+        let own = UnixTime::from(SystemTime::now());
+        let theirs = status.clock.map_or(own, |it| UnixTime(it.as_secs()));
         Some(Listing {
             locks: Vec::new(),
             cluster: status.cluster?,
-            date: SystemTime::now().max(clock).into(),
+            date: own.max(theirs),
+            earlier_clock: (own != theirs).then_some(own.min(theirs)),
             highest_token: status.highest_token?,
         })
     });

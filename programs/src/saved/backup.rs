@@ -22,6 +22,8 @@ pub(super) const VERSION: u64 = 1;
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Backup {
     pub(crate) highest_token: Token,
+    /// The clock that was behind the file's date, if one was. The checksum does not cover it.
+    pub(crate) earlier_clock: Option<UnixTime>,
     pub(crate) unowned: Vec<LockName>,
     pub(crate) retained: Vec<Retained>,
 }
@@ -70,6 +72,7 @@ impl Backup {
         let others = locks.iter().filter(|lock| split(&lock.name).is_none());
         Self {
             highest_token: holders.filter_map(|it| it.token).fold(reported, Token::max),
+            earlier_clock: None,
             unowned: unowned.map(|lock| lock.name.clone()).collect(),
             retained: others.flat_map(Retained::holders_of).collect(),
         }

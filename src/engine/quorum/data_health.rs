@@ -133,8 +133,10 @@ impl DataHealth {
         let disk = self.snapshots.disk();
         let read = disk.clone();
         let (scrub, _goes_on) = Scrub::new();
-        let found = disk.run(move || scrub.log(&*read)).await?;
-        let found = found.map(|error| error.problem());
+        let Some(checked) = disk.run(move || scrub.log(&*read)).await? else {
+            return Ok(self.faults().damaged.is_some());
+        };
+        let found = checked.err().map(|error| error.problem());
         let was_damaged = std::mem::replace(&mut self.faults().damaged, found.clone()).is_some();
         match &found {
             Some(problem) => tracing::error!("{}", advised(problem)),

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
+use super::disk::RestoreDir;
 use super::restore::has_never_served;
 use super::{MemberConfig, Shared};
 use crate::administration::{ListedServers, OtherCluster};
@@ -30,18 +31,29 @@ pub(super) fn servers_to_ask(config: &MemberConfig) -> Option<ListedServers> {
 impl Shared {
     /// Waits until no listed server has a cluster other than `own`.
     ///
-    /// Never returns once such a cluster has served. Its holders would outlast a restart of its
-    /// servers, during which their addresses are unreachable.
+    /// Never returns once such a cluster has served, and no later start serves either. Its holders
+    /// would outlast a restart of its servers, during which their addresses are unreachable.
     pub(super) async fn until_only_cluster(&self, listed: Option<ListedServers>, own: ClusterId) {
         let Some(listed) = listed else { return };
         loop {
             let found = listed.check(Some(own)).await.err();
+            if let Some(OtherCluster::Serves(..)) = found {
+                self.undo_restore().await;
+            }
             locked(&self.other_cluster).clone_from(&found);
             match found {
                 None => return,
                 Some(OtherCluster::Serves(..)) => pending().await,
                 Some(_) => sleep(RETRY_INTERVAL).await,
             }
+        }
+    }
+
+    async fn undo_restore(&self) {
+        let disk = self.storage.snapshots().disk();
+        let marked = disk.clone();
+        if let Ok(Err(error)) = disk.run(move || RestoreDir::mark(&*marked)).await {
+            tracing::error!("{}; do not restart this server", error.problem());
         }
     }
 }

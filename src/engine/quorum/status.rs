@@ -115,7 +115,8 @@ pub(super) enum Outage {
     /// Names the address of a member.
     #[error(
         "there is no leader, and the server at {0} belongs to another cluster: if the cluster was \
-         restored there, stop this server for good, and move its data away"
+         restored there, stop this server for good, and move its data away. If that server has \
+         returned with the data from before a restore, stop that one"
     )]
     Displaced(String),
     /// Lists the unreachable members.
@@ -170,6 +171,7 @@ impl Shared {
         };
         let progress = consensus.progress();
         let role = self.role(consensus, &state, &progress);
+        self.has_served.fetch_or(role.is_some(), Ordering::Relaxed);
         let leads = role == Some(RoleName::Leader);
         let mut replicas = locked(&self.replicas.0);
         let mut earlier = std::mem::take(&mut *replicas);
@@ -241,6 +243,8 @@ impl Shared {
         let mut peers = diagnosis.peers.iter();
         match diagnosis.role.as_ref().err()? {
             Outage::Restored(OtherCluster::Serves(_, cluster)) => Some(*cluster),
+            // The other cluster may be the old one, which has returned, and this one has holders.
+            Outage::Displaced(_) if self.has_served.load(Ordering::Relaxed) => None,
             Outage::Displaced(_) => peers.find_map(|it| consensus.displaced_by(it.member)),
             _ => None,
         }

@@ -198,6 +198,32 @@ async fn a_wrong_clock_at_a_backup_an_export_or_an_import_ends_no_record_early()
     assert!(site.sh(&import).contains("1 imported"));
 }
 
+#[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
+async fn a_restore_counts_the_tokens_since_the_earlier_clock_of_a_backup() {
+    let mut site = Site::start(&CLUSTER[..1]).await;
+    let library = preload::compile(&site, SHIFTED_CLOCK);
+    let token = |site: &Site| site.json("lockc run a -- printenv LOCK_TOKEN").as_u64();
+    let before = token(&site).expect("a token");
+    site.sh(&format!("SHIFT=-3600 LD_PRELOAD={library} lockc backup b"));
+    site.kill(0);
+    site.sh("rm -r data0");
+    site.sh(&site.restore_line(0, "b --wait 100ms"));
+    site.start_one(0).await;
+    assert!(token(&site) >= Some(before + 3_599_000_000));
+}
+
+#[tokio::test]
+async fn an_export_needs_only_one_connection_of_its_identity() {
+    let mut site = Site::start_secure(&CLUSTER[..1]).await;
+    site.sh(STATE);
+    site.terminate(0).await;
+    site.sh("printf '[quota.app]\\nconnections = 1\\n' >> access.toml");
+    site.start_one(0).await;
+    let export = site.json(&format!("{AS_APP}; lockc jobs export --prefix app/"));
+    assert_eq!(records(&export), RECORDS[..1]);
+}
+
 /// Returns the examples in the help of this command of `lockc`, and of those below it.
 fn examples(site: &Site, command: &str) -> Vec<String> {
     let help = site.sh(&format!("lockc {command} --help"));

@@ -76,7 +76,7 @@ async fn of_servers_that_were_all_restored_and_start_at_once_at_most_one_serves(
     for other in others() {
         site.logs(other, HELD_BACK).await;
         let check = check_line(&site, other);
-        site.exits(&check, 2, &["was restored"]).await;
+        site.exits(&check, 2, &["restore"]).await;
     }
     // One of the others would serve, if it were the last one.
     others().for_each(|it| site.signal(it, Signal::STOP));
@@ -109,9 +109,14 @@ async fn a_server_that_was_restored_beside_a_majority_never_serves_and_clients_s
     // The others are unreachable while they restart.
     [1, 2].into_iter().for_each(|it| site.kill(it));
     site.exits("lockc --timeout 3s lock later", 69, &[]).await;
+    site.kill(0);
+    let start = line.replace("lockd restore", "lockd member");
+    let start = start.replace("saved.json --wait 1h", "");
+    site.exits(&start, 69, &["a cluster that serves"]).await;
     site.start_one(1).await;
     site.start_one(2).await;
     site.exits("lockc lock later", 1, &[]).await;
+    site.exits(&line, 69, &advice).await;
 }
 
 #[tokio::test]

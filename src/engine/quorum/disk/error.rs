@@ -35,7 +35,8 @@ pub(crate) enum DiskError {
     OtherFormat { path: PathBuf, format: u32 },
     /// A directory without a member has a file that is not of a server.
     Foreign { path: PathBuf },
-    /// A restore has begun to fill the directory.
+    /// A restore has begun to fill the directory, or its server has found that another cluster
+    /// serves.
     Unfinished { path: PathBuf },
     /// The directory that a restore is to fill has the data of a member.
     HasData { path: PathBuf },
@@ -90,7 +91,8 @@ impl DiskError {
                 format!("unexpected file in the data directory: {}", path.display())
             }
             Self::Unfinished { path } => {
-                format!("a restore has not finished in {}", path.display())
+                let path = path.display();
+                format!("a restore has not finished in {path}, or has met a cluster that serves")
             }
             Self::HasData { path } => format!("{} has the data of a member", path.display()),
             Self::OtherOwner { path } => format!("another user owns {}", path.display()),

@@ -50,8 +50,7 @@ impl RestoreDir {
     /// restore has left there.
     pub(crate) fn on(disk: Arc<dyn Disk>) -> Result<Self, DiskError> {
         check_unused(&*disk)?;
-        disk.create(RESTORING, 0)?;
-        disk.sync()?;
+        Self::mark(&*disk)?;
         for name in disk.list()? {
             if is_own(&name) && name != LOCK && name != RESTORING {
                 disk.remove(&name)?;
@@ -60,6 +59,12 @@ impl RestoreDir {
         disk.sync()?;
         let identity = Identity::draw();
         Ok(Self { disk, identity })
+    }
+
+    /// Keeps every server from starting on the disk, until a restore has finished there.
+    pub(crate) fn mark(disk: &dyn Disk) -> Result<(), DiskError> {
+        disk.create(RESTORING, 0)?;
+        disk.sync()
     }
 
     pub(crate) fn disk(&self) -> Arc<dyn Disk> {

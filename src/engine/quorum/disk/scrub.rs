@@ -29,8 +29,8 @@ impl Scrub {
         (Self { stopped }, goes_on)
     }
 
-    /// Returns the damage in the identity or the log, if any.
-    pub(crate) fn log(&self, disk: &dyn Disk) -> Option<DiskError> {
+    /// Returns whether the identity or the log is damaged, or `None` if it could not tell.
+    pub(crate) fn log(&self, disk: &dyn Disk) -> Option<Result<(), DiskError>> {
         let before_read = |file: &dyn DiskFile| {
             let stopped = || DiskError::io("scrub", disk.path())(ErrorKind::Interrupted.into());
             self.pace(file.size()?).ok_or_else(stopped)?;
@@ -38,7 +38,7 @@ impl Scrub {
             Ok(())
         };
         let checked = until_certain(|| verify(disk, &Identity::read(disk)?, &before_read));
-        checked.err().filter(is_damage)
+        Some(checked.map(drop)).filter(|it| it.as_ref().err().is_none_or(is_damage))
     }
 
     /// Returns the damage in a snapshot, if any.

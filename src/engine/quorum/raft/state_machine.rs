@@ -145,7 +145,8 @@ impl RaftStateMachine<Types> for StateMachine {
         // The memory limit has no room for two states.
         let (done, discarded) = oneshot::channel();
         self.tell(FromLog::Discard { done }).await?;
-        discarded.await.map_err(io::Error::other)?;
+        // A dropped sender has freed the state too. If the driver has stopped, the next `tell` fails.
+        let _ = discarded.await;
         let machine = read(file.clone()).await?;
         // A starting member installs the snapshot that is published already.
         if self.snapshots.current().map(|it| it.at()) != Some(position) {

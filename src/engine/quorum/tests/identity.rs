@@ -120,25 +120,34 @@ async fn a_member_that_restarts_on_a_stale_copy_is_reported_and_harms_no_other()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_is_displaced_by_another_cluster_only_if_it_reaches_no_majority() {
+async fn a_member_is_displaced_only_if_it_has_not_served_and_reaches_no_majority() {
     let (network, _, [leader, second, third]) = cluster().await;
-    for member in [&second, &third] {
-        member.disk.delay(Duration::from_secs(2));
-    }
-    leader.task.abort();
-    sleep(Duration::from_millis(1)).await;
-    let disk = SimulatedDisk::new(9 << 32);
-    let stranger = Member::start(&network, leader.address.clone(), disk).await;
-    let other = form(&network, &[stranger.address]).await.unwrap();
-    let sees_other = async || {
-        let status = second.status(&network).await;
+    let stop = async |member: &Member| {
+        member.task.abort();
+        sleep(Duration::from_millis(1)).await;
+    };
+    let sees_other = async |member: &Member| {
+        let status = member.status(&network).await;
         assert_eq!(status.displaced_by, None);
         let reason = status.reason.unwrap_or_default();
         reason.contains("belongs to another cluster")
     };
-    wait_until("the election lasts", TIMEOUT, sees_other).await;
+    assert_eq!(second.status(&network).await.reason, None);
+    stop(&leader).await;
+    stop(&third).await;
+    let disk = SimulatedDisk::new(9 << 32);
+    let stranger = Member::start(&network, leader.address.clone(), disk).await;
+    let other = form(&network, &[stranger.address]).await.unwrap();
+    sleep(Duration::from_secs(5)).await;
+    assert!(sees_other(&second).await);
 
-    third.task.abort();
+    stop(&second).await;
+    let second = Member::start(&network, second.address, second.disk).await;
     let is_displaced = async || second.status(&network).await.displaced_by == Some(other);
     wait_until("it is displaced", TIMEOUT, is_displaced).await;
+
+    second.disk.delay(Duration::from_secs(2));
+    let _third = Member::start(&network, third.address, third.disk).await;
+    wait_until("it has a majority", TIMEOUT, async || !is_displaced().await).await;
+    assert!(sees_other(&second).await);
 }

@@ -17,7 +17,7 @@ fn log(segment_bytes: u64) -> (TempDir, DataDir, Wal) {
 
 fn scrub(dir: &DataDir) -> Option<DiskError> {
     let (scrub, _goes_on) = Scrub::new();
-    scrub.log(&*dir.disk())
+    scrub.log(&*dir.disk())?.err()
 }
 
 #[test]
