@@ -97,7 +97,12 @@ async fn a_leader_with_a_damaged_snapshot_fails_its_check_and_rewrites_it_for_a_
 #[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 async fn members_find_damage_by_themselves_rewrite_a_snapshot_and_report_a_log() {
     let mut group = Group::cluster();
-    let library = preload::compile(&group, include_str!("../../cli/jobs/jumping_clock.c"));
+    let source = concat!(
+        "#define _GNU_SOURCE\n",
+        include_str!("../../cli/jobs/jumping_clock.c"),
+        include_str!("futex_deadlines.c")
+    );
+    let library = preload::compile(&group, source);
     for member in 0..3 {
         let lockd = group.bootstrapping(member).args(["--max-memory=40MiB"]);
         group.serve(member, lockd.env("LD_PRELOAD", &library)).await;
