@@ -14,7 +14,7 @@ pub(super) fn has_children() -> bool {
     waitid(WaitId::All, peek).is_ok()
 }
 
-/// Returns the next child that has ended or was stopped.
+/// Returns the next child that has ended or was suspended.
 pub(super) fn next_change() -> io::Result<Option<(Pid, WaitStatus)>> {
     match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
         Ok(change) => Ok(change),

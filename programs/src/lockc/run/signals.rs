@@ -34,11 +34,11 @@ pub(super) fn ignores_broken_pipes() -> bool {
     IGNORES_BROKEN_PIPES.load(Ordering::Relaxed)
 }
 
-/// Stops the job of this process by a signal that is not caught, as the terminal does at Ctrl-Z.
+/// Suspends the job of this process by a signal that is not caught, as the terminal does at Ctrl-Z.
 /// Returns when the job is continued.
 ///
-/// Returns false, and stops nothing, if no shell is there to continue the job.
-pub(super) fn stop_job(by: Signal) -> bool {
+/// Returns false, and suspends nothing, if no shell is there to continue the job.
+pub(super) fn suspend_job(by: Signal) -> bool {
     !is_orphaned() && kill_current_process_group(by).is_ok()
 }
 

@@ -17,13 +17,14 @@ use tokio::time::{Instant, sleep_until};
 
 use super::children::{exit, has_children, next_change};
 use super::group::Group;
+use super::interruptions::Interruptions;
 use super::job::{Job, Origin, Reach};
 use super::killed::Killed;
 use super::launch::launch;
 use super::left::LeftBehind;
 use super::options::Terms;
 use super::process::{self, Process, Table};
-use super::signals::stop_job;
+use super::signals::suspend_job;
 use super::stragglers::{Stragglers, Terminated};
 use super::terminal::Terminal;
 use super::watchdog::{Moment, Report, Watchdog, WatchdogCommand};
@@ -31,15 +32,6 @@ use crate::exit::{Exit, complain};
 use crate::platform;
 use crate::signals::Signals;
 use lockservice::clerk::{LockGuard, LossReason};
-
-/// The signals that ask some commands to end, and others to reload, to cancel a query or to dump
-/// their threads. A command was cut short if it exits within the grace after one of them, or at any
-/// time after SIGTERM.
-const AMBIGUOUS: [Signal; 3] = [Signal::HUP, Signal::INT, Signal::QUIT];
-
-/// The signals after which a command may have left work undone, however late it exits: even one
-/// that only cancels a query at SIGINT has skipped that.
-const STOPPING: [Signal; 2] = [Signal::TERM, Signal::INT];
 
 /// The signals that reach the whole group even with `--single-child`. The lock of a suspended run
 /// is not renewed, so none of its processes may work on.
@@ -118,9 +110,9 @@ pub(super) async fn supervise(
         terminated: None,
         killed: Vec::new(),
         has_forwarded_term: false,
-        forwarded_ambiguous: None,
+        interruptions: Interruptions::default(),
         stopped_by: None,
-        has_forwarded_stop: false,
+        has_forwarded_suspend: false,
         cut_short: None,
         kill_at: None,
         has_killed: false,
@@ -175,12 +167,11 @@ struct Supervisor<'a> {
     killed: Vec<(Pid, Process)>,
     /// Whether this process has got SIGTERM, and so the command has too.
     has_forwarded_term: bool,
-    /// Which of the signals [`AMBIGUOUS`] was last forwarded to the command, and when.
-    forwarded_ambiguous: Option<(Signal, Instant)>,
-    /// The forwarded signal that has asked the command to end. It is final at the command's exit.
+    interruptions: Interruptions,
+    /// The signal that has stopped the command. It is decided at the command's exit.
     stopped_by: Option<Signal>,
     /// Whether SIGTSTP, which a terminal sends at Ctrl-Z, was forwarded to the command.
-    has_forwarded_stop: bool,
+    has_forwarded_suspend: bool,
     cut_short: Option<Cut>,
     /// When the rest of the group is killed, if it must end.
     kill_at: Option<Instant>,
@@ -397,7 +388,7 @@ impl Supervisor<'_> {
                 continue;
             }
             match status.stopping_signal() {
-                Some(by) => self.stopped(by),
+                Some(by) => self.suspended(by),
                 None => self.has_ended(status),
             }
         }
@@ -408,33 +399,34 @@ impl Supervisor<'_> {
         let had_terminal = self.terminal.as_mut().is_some_and(Terminal::take_back);
         self.exit = Some(exit(status, had_terminal));
         let has_failed = status.exit_status() != Some(0);
-        let is_cause = |(_, at): &(Signal, Instant)| has_failed || at.elapsed() <= self.terms.grace;
-        let cause = self.forwarded_ambiguous.filter(is_cause);
-        self.stopped_by = self.stopped_by.or_else(|| Some(cause?.0));
+        let now = Instant::now();
+        let verdict = self
+            .interruptions
+            .verdict(has_failed, now, self.terms.grace);
+        self.stopped_by = verdict.stopped_by;
         if self.kill_at.is_some() {
             return;
         }
-        let was_asked = self.has_forwarded_term || cause.is_some();
-        if was_asked || status.signaled() {
+        if verdict.was_asked || status.signaled() {
             self.job.extend(Reach::AllGroups);
             self.job.find_groups();
             if !self.job.has_ended() {
                 // If the user's signal or key press has already reached the command's own group,
                 // the processes of that group are not reported as terminated.
-                let is_told = (was_asked && !self.terms.is_single_child) || had_terminal;
+                let is_told = (verdict.was_asked && !self.terms.is_single_child) || had_terminal;
                 let untold = |group| !is_told || group != self.group;
                 self.terminated = Terminated::of(self.job.processes(untold));
                 self.end(Reach::AllGroups);
             }
         } else {
-            let stragglers = Stragglers::of(self.group, Instant::now(), self.terms.grace);
+            let stragglers = Stragglers::of(self.group, now, self.terms.grace);
             self.stragglers = Some(stragglers);
         }
     }
 
-    /// Handles that the command was stopped: lends it the terminal, or stops the job.
-    fn stopped(&mut self, by: i32) {
-        let for_job = mem::take(&mut self.has_forwarded_stop);
+    /// Handles that the command was suspended: lends it the terminal, or suspends the job.
+    fn suspended(&mut self, by: i32) {
+        let for_job = mem::take(&mut self.has_forwarded_suspend);
         let Some(terminal) = &mut self.terminal else {
             return;
         };
@@ -446,12 +438,12 @@ impl Supervisor<'_> {
             self.group.send(Signal::CONT);
         } else if by != Signal::STOP.as_raw() || was_lent || for_job {
             terminal.take_back();
-            // Stopping by SIGTTIN tells the process that controls the terminal, such as the shell,
-            // that this job wants the terminal.
-            let stop = [Signal::STOP, Signal::TTIN][usize::from(wants_terminal)];
-            if !stop_job(stop) && wants_terminal {
+            // SIGTTIN tells the process that controls the terminal, such as the shell, that this
+            // job wants the terminal.
+            let signal = [Signal::STOP, Signal::TTIN][usize::from(wants_terminal)];
+            if !suspend_job(signal) && wants_terminal {
                 // No shell could continue the command, so it gets SIGHUP, which the kernel also
-                // sends to the stopped processes of an orphaned group.
+                // sends to the suspended processes of an orphaned group.
                 self.group.send(Signal::HUP);
             }
             if was_lent {
@@ -462,16 +454,11 @@ impl Supervisor<'_> {
     }
 
     fn forward_signal(&mut self, signal: Signal) {
-        if STOPPING.contains(&signal) && self.exit.is_none() {
-            self.stopped_by.get_or_insert(signal);
-        }
+        self.interruptions.note(signal, Instant::now());
         if signal == Signal::TERM && !mem::replace(&mut self.has_forwarded_term, true) {
             return self.forward_first_term();
         }
-        self.has_forwarded_stop |= signal == Signal::TSTP;
-        if AMBIGUOUS.contains(&signal) {
-            self.forwarded_ambiguous = Some((signal, Instant::now()));
-        }
+        self.has_forwarded_suspend |= signal == Signal::TSTP;
         if self.terms.is_single_child && self.exit.is_none() && !JOB_CONTROL.contains(&signal) {
             self.group.send_to_leader(signal);
         } else {
