@@ -4,7 +4,7 @@ import { inspect, types } from "node:util";
 
 import type { Lock } from "./lock";
 import type { JobTerms, Parameters } from "./messages";
-import { invalid, text } from "./settings";
+import { checkDuration, invalid, text } from "./settings";
 import { DAY_MS } from "./timing";
 
 export interface OnceOptions {
@@ -29,7 +29,7 @@ export interface OnceOptions {
 }
 
 export interface OncePerOptions extends Omit<OnceOptions, "rememberMs"> {
-  /** As for `once`, and at least one period. Default: usually two periods. */
+  /** As for `once`, and at least one period. Default: two periods, or a period and a minute. */
   rememberMs?: number | undefined;
   /** A time within the period, such as the one that a scheduler has planned. Default: now. */
   at?: Date | number | undefined;
@@ -51,6 +51,9 @@ export const ONCE_OPTIONS = ["signal", "waitMs", "atMostMs", "rememberMs"];
 /** By default, a record outlasts its period by one more period, and at least by this. */
 const LEAST_SKEW_MS = 60_000;
 
+/** The servers check the range of a period and of a record's lifetime. */
+const SECONDS = { step: 1000 };
+
 /** A smaller number for `at`, before 2001, is probably in seconds. */
 const LEAST_TIME_MS = 1e12;
 
@@ -67,14 +70,13 @@ export function termsOfKey(key: string, { rememberMs }: Partial<OnceOptions>): J
 export function termsOfPeriod(periodMs: number, start: Date, options: OncePerOptions): JobTerms {
   const parameters = { once_per: `${periodMs}ms`, at: `@${start.getTime() / 1000}` };
   if (options.rememberMs !== undefined) return remembered(parameters, options.rememberMs);
-  const withSkew = periodMs + Math.max(periodMs, LEAST_SKEW_MS);
-  const usual = periodMs > DAY_MS ? withSkew : Math.min(withSkew, DAY_MS);
+  const usual = periodMs + Math.max(periodMs, LEAST_SKEW_MS);
   return { parameters, lifetimeMs: usual, keptMs: Math.min(usual, DAY_MS) };
 }
 
 /** Returns the beginning of the period that contains `at`. Periods count from the Unix epoch. */
 export function periodAt(periodMs: number, at: Date | number = new Date()): Date {
-  checkSeconds("periodMs", periodMs);
+  checkDuration("periodMs", periodMs, SECONDS);
   const time = types.isDate(at) ? at.getTime() : at;
   const least = typeof at === "number" ? LEAST_TIME_MS : 0;
   if (typeof time !== "number" || !(new Date(time).getTime() >= least)) {
@@ -96,17 +98,11 @@ export function jobOf<E extends object>(lock: Lock, extra: E): Job & E {
 }
 
 function remembered(parameters: Parameters, time: number): JobTerms {
-  if (time !== Infinity) checkSeconds("rememberMs", time);
+  if (time !== Infinity) checkDuration("rememberMs", time, SECONDS);
   const remember = time === Infinity ? "forever" : `${time}ms`;
   return {
     parameters: { ...parameters, remember },
     lifetimeMs: time,
     keptMs: Math.min(time, DAY_MS),
   };
-}
-
-/** The servers check the range. */
-function checkSeconds(what: string, time: number): void {
-  if (Number.isSafeInteger(time) && time > 0 && time % 1000 === 0) return;
-  throw invalid(`\`${what}\` must be a positive multiple of 1000, not ${inspect(time)}`);
 }

@@ -2,6 +2,7 @@
 
 import { hostname } from "node:os";
 import { basename, resolve } from "node:path";
+import { inspect } from "node:util";
 
 import type { CredentialFiles } from "./credentials";
 import { LockError } from "./errors";
@@ -60,8 +61,8 @@ export function settingsOf(options: ClientOptions, env: Record<string, string | 
   checkOptions(options, ["urls", "leaseMs", "timeoutMs", "name", "tls", "accessTokenFile"]);
   const { leaseMs = DEFAULT_MS, timeoutMs = DEFAULT_MS, tls = {} } = options;
   checkOptions(tls, ["ca", "cert", "key"]);
-  checkDuration("leaseMs", leaseMs, 1000);
-  checkDuration("timeoutMs", timeoutMs, 1);
+  checkDuration("leaseMs", leaseMs, { step: 1000, max: MAX_MS });
+  checkDuration("timeoutMs", timeoutMs, { step: 1, max: MAX_MS });
   const variable = (name: string) => (env[name] === "" ? undefined : env[name]);
   const files = {
     ca: path("tls.ca", tls.ca ?? variable("LOCK_TLS_CA")),
@@ -103,10 +104,21 @@ export function invalid(message: string): LockError {
   return new LockError("invalid", message);
 }
 
-function checkDuration(option: string, value: number, step: number): void {
-  if (Number.isInteger(value) && value % step === 0 && value > 0 && value <= MAX_MS) return;
-  const expected = step === 1 ? "a whole number" : `a multiple of ${step}`;
-  throw invalid(`\`${option}\` must be ${expected} from ${step} to ${MAX_MS}, not ${value}`);
+/** Checks milliseconds. Without a `step`, fractions and `Infinity` are valid too. */
+export function checkDuration(
+  option: string,
+  time: unknown,
+  { step, max }: { step?: number; max?: number } = {},
+): void {
+  const refuse = (expected: string, found = inspect(time)): LockError =>
+    invalid(`\`${option}\` must be ${expected}, not ${found}`);
+  if (typeof time === "string") throw refuse("a number", `the string ${inspect(time)}`);
+  if (typeof time !== "number") throw refuse("a number");
+  const isInSteps = step === undefined || (Number.isSafeInteger(time) && time % step === 0);
+  if (isInSteps && time > 0 && time <= (max ?? Infinity)) return;
+  const stepped = step === 1 ? "a whole number" : `a multiple of ${step ?? 1}`;
+  const range = max === undefined ? "above 0" : `from ${step ?? 1} to ${max}`;
+  throw refuse(`${step === undefined ? "a number" : stepped} ${range}`);
 }
 
 function path(option: string, value: unknown): string | undefined {

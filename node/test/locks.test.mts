@@ -234,7 +234,7 @@ for (const engine of ENGINES) {
         [name, { weight: 2 }, /`weight` requires `permits`/],
         [name, { atMostMs: 0 }, /`atMostMs` must be a number above 0, not 0/],
         [name, { atMostMs: NaN }, /`atMostMs` must be a number above 0, not NaN/],
-        [name, { atMostMs: "5" }, /`atMostMs` must be a number above 0, not '5'/],
+        [name, { atMostMs: "5" }, /`atMostMs` must be a number, not the string '5'/],
         [name, { value: {} }, /`value` must be a string/],
         [name, { value: "x".repeat(1025) }, /invalid `value`/],
       ];

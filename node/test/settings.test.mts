@@ -48,6 +48,8 @@ test("a wrong setting is named at once, and no secret with it", () => {
     ["http://a", /invalid options/],
     [{ lease: 10 }, /unknown option `lease`/],
     [{ leaseMs: 10 }, /`leaseMs` must be a multiple of 1000 from 1000 to 3600000, not 10/],
+    [{ leaseMs: "10000" as never }, /`leaseMs` must be a number, not the string '10000'/],
+    [{ timeoutMs: "5" as never }, /`timeoutMs` must be a number, not the string '5'/],
     [{ leaseMs: 3_601_000 }, /`leaseMs` must be/],
     [{ timeoutMs: 0 }, /`timeoutMs` must be/],
     [{ urls: [] }, /at least one server/],

@@ -132,6 +132,7 @@ pub(super) fn block_on(name: &str, program: impl Future<Output = Exit>) -> Exit 
     }
     match tokio::runtime::Builder::new_current_thread()
         .enable_all()
+        .on_thread_start(crate::signals::leave_to_main_thread)
         .build()
     {
         Ok(runtime) => {

@@ -5,6 +5,7 @@ use std::future::poll_fn;
 use std::io;
 use std::task::Poll;
 
+use nix::sys::signal::{SigSet, Signal as NixSignal};
 use rustix::process::Signal;
 use tokio::signal::unix::{self, SignalKind, signal};
 
@@ -20,6 +21,15 @@ pub(super) const FATAL: [Signal; 6] = [
     Signal::USR1,
     Signal::USR2,
 ];
+
+/// Keeps the calling thread from handling the [`FATAL`] signals. The main thread then has run a
+/// signal's handler before it sees any effect of that signal, such as the end of a child.
+pub(super) fn leave_to_main_thread() {
+    let known = FATAL
+        .iter()
+        .filter_map(|it| NixSignal::try_from(it.as_raw()).ok());
+    let _ = known.collect::<SigSet>().thread_block();
+}
 
 /// Receives signals to this process. Once caught, a signal no longer has its default effect.
 pub(super) struct Signals(Vec<(Signal, unix::Signal)>);

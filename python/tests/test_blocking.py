@@ -17,7 +17,7 @@ import pytest
 from support import CLEANUP_SECONDS, DAY, PATIENCE, SHORT_LEASE, Servers, wait_until
 
 import lockservice
-from lockservice import Client, InvalidArgument, LockLost, LockTimeout, NotHeld
+from lockservice import Client, InvalidArgument, LockError, LockLost, LockTimeout, NotHeld
 
 
 def test_a_block_holds_the_lock_and_tokens_rise(client: Client, rival: Client, name: str) -> None:
@@ -73,6 +73,46 @@ def test_rlocks_of_one_name_are_reentrant_together(client: Client, name: str) ->
             assert inner.token == outer.token and other.name != name
         assert not pool.submit(client.rlock(name).acquire, False).result()
     assert not client.lock(name).locked()
+
+
+def test_a_task_does_not_enter_the_rlock_of_another_task(client: Client, name: str) -> None:
+    async def hold(entered: asyncio.Event, done: asyncio.Event) -> None:
+        with client.rlock(name):
+            entered.set()
+            await done.wait()
+
+    async def main() -> None:
+        with client.rlock(name):
+            pass  # an earlier grant gives this task no right to the next
+        entered, done = asyncio.Event(), asyncio.Event()
+        holder = asyncio.create_task(hold(entered, done))
+        await entered.wait()
+        assert not client.rlock(name).acquire(blocking=False)
+        with pytest.raises(LockError, match=r"lockservice\.asyncio"), client.rlock(name):
+            pass
+        with pytest.raises(LockError, match=r"lockservice\.asyncio"):
+            client.rlock(name).acquire(timeout=PATIENCE)
+        done.set()
+        await holder
+
+    asyncio.run(main())
+    assert not client.lock(name).locked()
+
+
+def test_a_task_enters_the_rlock_that_it_was_created_in(client: Client, name: str) -> None:
+    async def token() -> int:
+        with client.rlock(name) as held:
+            return held.token
+
+    async def main() -> int:
+        with client.rlock(name) as held:
+            assert await token() == held.token
+            assert await asyncio.wait_for(asyncio.create_task(token()), PATIENCE) == held.token
+            return held.token
+
+    earlier = asyncio.run(main())
+    with client.rlock(name) as outer:
+        assert asyncio.run(main()) == outer.token > earlier
 
 
 def test_a_lost_rlock_is_not_entered_again(client: Client, servers: Servers, name: str) -> None:

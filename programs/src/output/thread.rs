@@ -37,6 +37,7 @@ impl WriterThread {
             // SIGXFSZ is blocked, so that a write beyond `ulimit -f` fails and does not kill the
             // process.
             let _ = SigSet::from(Signal::SIGXFSZ).thread_block();
+            crate::signals::leave_to_main_thread();
             loop {
                 write_next(&lines);
             }

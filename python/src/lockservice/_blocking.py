@@ -11,12 +11,13 @@ from typing import TypeVar
 
 from ._base import BaseClient, BaseObserver, BaseOnce
 from ._decorator import P, check_decorated, check_result
-from ._errors import LockLost, NotHeld
+from ._errors import LockError, LockLost, LockTimeout, NotHeld
 from ._held import BaseHeld
 from ._info import Entry, History, LockInfo, Ticket, history_of, lock_info, secret_of
 from ._interpreter import Attempt, calling_site
 from ._lock import BaseLock, LeavingBlock, is_collected_at_exit
 from ._settings import Duration, Terms, wait_limit
+from ._tasks import give_to_task, is_in_task, is_of_another_task
 from ._wait import block
 
 T = TypeVar("T")
@@ -142,9 +143,28 @@ class Lock(BaseLock[Held]):
 
 
 class RLock(Lock):
-    """A lock that its thread can acquire again, and that no other thread can release."""
+    """A lock that its thread can acquire again, and that no other thread can release.
+
+    The asyncio tasks of a thread cannot wait for each other with it, as that would block their
+    loop. So a task that would enter another task's hold gets a `LockError`, unless it was created
+    inside that hold.
+    """
 
     _is_reentrant = True
+
+    def _acquire(self, limit: float | None, blocking: bool = True) -> Held:
+        if not is_in_task():
+            return super()._acquire(limit, blocking)
+        held = self._reenter(self._owner())
+        if held is None:
+            held = super()._acquire(limit, blocking)
+            give_to_task(held)
+        elif is_of_another_task(held):
+            raise (LockTimeout if limit == 0 else LockError)(
+                f"{self._name!r} is held by another asyncio task of this thread, and a blocking "
+                "client cannot wait for it: use the client of lockservice.asyncio"
+            )
+        return held
 
 
 @contextlib.contextmanager

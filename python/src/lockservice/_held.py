@@ -20,6 +20,7 @@ class BaseHeld:
         self._mode: Mode | None = None
         self._was_lost: bool | None = None  # known at the release
         self._revocation: str | None = None
+        self._is_of_task = False  # an asyncio task has acquired it by a blocking `rlock`
         # A grant waits for a blocked event loop or the GIL, and others may have the lock by now.
         if guard.is_over:
             try:

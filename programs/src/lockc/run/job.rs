@@ -2,7 +2,7 @@
 //! control do.
 //!
 //! The other groups count only if the run is cut short, so that no work goes on beside the next
-//! holder's. A process in a session of its own is a daemon, and never counts.
+//! holder's. That includes the groups in each [`UnixSession`] that the job has started.
 //!
 //! Only `/proc` shows the other groups. `lockc run` adopts orphans, so a process belongs to the job
 //! if it descends from `lockc run`. If `lockc run` is dead, or has inherited children from a shell
@@ -18,7 +18,8 @@ use rustix::io::Errno;
 use rustix::process::{Pid, Signal, getpid, test_kill_process};
 
 use super::group::{Group, Members};
-use super::process::{self, Process, Table, WATCHDOG, lineage};
+use super::process::{self, Process, Table, WATCHDOG, lineage, supervisors};
+use super::unix_session::UnixSession;
 use crate::lockc::nesting;
 use lockservice::types::SessionId;
 
@@ -79,20 +80,19 @@ impl Origin {
         (process.started, pid.as_raw_pid()) < (self.started, self.group.leader().as_raw_pid())
     }
 
-    /// Returns the job's groups in the process session `session`, each with the number of nested
-    /// runs above it. `is_known`: whether a process is the job's, whoever its parent.
+    /// Returns the job's groups in these Unix sessions, each with the number of nested runs above
+    /// it. `is_known`: whether a process is the job's, whoever its parent.
     fn groups(
         &self,
         table: &Table,
-        session: i32,
+        sessions: &[i32],
         is_known: impl Fn(Pid, &Process) -> bool,
     ) -> BTreeMap<i32, usize> {
         let is_watchdog = |process: &Process| process.name == WATCHDOG;
-        let watchdogs = table.values().filter(|it| is_watchdog(it));
-        let supervisors: HashSet<_> = watchdogs.filter_map(|it| it.parent).collect();
+        let supervisors = supervisors(table);
         let (older, younger): (Vec<_>, Vec<_>) = table
             .iter()
-            .filter(|(_, process)| process.session == session && !process.is_zombie)
+            .filter(|(_, process)| sessions.contains(&process.session) && !process.is_zombie)
             .partition(|(pid, process)| self.is_older(**pid, process));
         // The process id of a dead supervisor may have been reused, so only a process that is older
         // than the command can be the supervisor.
@@ -141,6 +141,8 @@ pub(super) struct Job {
     /// The subset of `groups` that a nested `lockc run` supervises, each with the number of nested
     /// runs above it.
     nested: Vec<(Group, usize)>,
+    /// The sessions that the job is known to have started.
+    sessions: Vec<UnixSession>,
     /// Whether the other groups were looked up at least once.
     has_searched: bool,
     /// The processes of the command's own group to which `lockc run` has sent SIGTERM.
@@ -156,6 +158,7 @@ impl Job {
             reach: Reach::OwnGroup,
             groups: vec![Members::of(origin.group)],
             nested: Vec::new(),
+            sessions: Vec::new(),
             has_searched: false,
             asked: HashSet::new(),
             is_cut: false,
@@ -197,13 +200,26 @@ impl Job {
         &self.asked
     }
 
+    /// Notes a session that another process has found while the parent of its leader lived.
+    pub(super) fn note_session(&mut self, session: UnixSession) {
+        if !self.sessions.contains(&session) {
+            self.sessions.push(session);
+        }
+    }
+
+    pub(super) fn sessions(&self) -> &[UnixSession] {
+        &self.sessions
+    }
+
     /// Asks the groups within `reach` to end. A nested `lockc run` asks its own command, which
-    /// might take a second SIGTERM as an order to skip its cleanup.
-    pub(super) fn terminate(&mut self, reach: Reach) {
+    /// might take a second SIGTERM as an order to skip its cleanup. Calls `tell` with the job's
+    /// sessions before the first signal.
+    pub(super) fn terminate(&mut self, reach: Reach, tell: impl FnOnce(&[UnixSession])) {
         self.extend(reach);
         // The groups are looked up before any signal is sent, while the processes that created them
         // are still alive as their parents.
         self.find_groups();
+        tell(&self.sessions);
         for group in self.groups.iter().map(Members::group) {
             if group == self.origin.group && !self.asked.is_empty() {
                 group.terminate_except(&self.asked);
@@ -215,12 +231,12 @@ impl Job {
 
     /// Tells the job, once, that its lock ends. Unless that `is_announced`, no process is spared:
     /// one that drains after an earlier SIGTERM believes that it has the lock as long as it needs.
-    pub(super) fn cut(&mut self, is_announced: bool) {
+    pub(super) fn cut(&mut self, is_announced: bool, tell: impl FnOnce(&[UnixSession])) {
         if !mem::replace(&mut self.is_cut, true) {
             if !is_announced {
                 self.asked.clear();
             }
-            self.terminate(self.reach);
+            self.terminate(self.reach, tell);
         }
     }
 
@@ -258,13 +274,13 @@ impl Job {
     /// Lists the running processes of the job's `wanted` groups.
     pub(super) fn processes(&self, wanted: impl Fn(Group) -> bool) -> Vec<(Pid, Process)> {
         let is_listed = |group| self.has(group) && self.depth(group) == 0 && wanted(group);
-        running_in(is_listed).collect()
+        self.running_in(is_listed).collect()
     }
 
     /// Lists the job's running processes that this process may not signal, such as those under
     /// sudo(8).
     pub(super) fn unkillable(&self) -> Vec<(Pid, Process)> {
-        running_in(|group| self.has(group))
+        self.running_in(|group| self.has(group))
             .filter(|(pid, _)| test_kill_process(*pid) == Err(Errno::PERM))
             .collect()
     }
@@ -276,19 +292,58 @@ impl Job {
             return false;
         }
         self.has_searched = true;
-        let table: Table = process::list_session().collect();
+        let found = self.search();
+        self.add_groups(found)
+    }
+
+    /// Notes the sessions that the job has started. Returns the groups that it has in all sessions,
+    /// with their depths.
+    pub(super) fn search(&mut self) -> BTreeMap<i32, usize> {
+        self.sessions.retain(|it| !it.is_reused());
+        loop {
+            let table: Table = self.list().collect();
+            let groups = self.groups_in(&table);
+            let known = self.sessions.len();
+            for session in UnixSession::started_by(&table, |it| groups.contains_key(&it.group)) {
+                self.note_session(session);
+            }
+            if self.sessions.len() == known {
+                return groups;
+            }
+        }
+    }
+
+    fn groups_in(&self, table: &Table) -> BTreeMap<i32, usize> {
         let Some(this) = table.get(&getpid()) else {
-            return false;
+            return BTreeMap::new();
         };
         let variable = format!("{}={}", nesting::SESSION, self.origin.session);
         let is_watchdog = getpid() != self.origin.supervisor;
         let needs_variable = is_watchdog || self.origin.has_inherited_children;
+        let started = self.session_numbers();
         let is_known = |pid, process: &Process| {
             Group::from_raw(process.group).is_some_and(|group| self.has(group))
+                || started.contains(&process.session)
                 || (needs_variable && process::has_variable(pid, &variable))
         };
-        let found = self.origin.groups(&table, this.session, is_known);
-        self.add_groups(found)
+        let sessions = [&[this.session], &started[..]].concat();
+        self.origin.groups(table, &sessions, is_known)
+    }
+
+    fn session_numbers(&self) -> Vec<i32> {
+        self.sessions.iter().map(|it| it.number()).collect()
+    }
+
+    /// Lists the processes that can be the job's.
+    pub(super) fn list(&self) -> impl Iterator<Item = (Pid, Process)> + use<> {
+        process::list_sessions(self.session_numbers())
+    }
+
+    /// Lists the running processes of the `wanted` groups.
+    fn running_in(&self, wanted: impl Fn(Group) -> bool) -> impl Iterator<Item = (Pid, Process)> {
+        let is_wanted = move |it: &Process| Group::from_raw(it.group).is_some_and(&wanted);
+        self.list()
+            .filter(move |(_, it)| !it.is_zombie && is_wanted(it))
     }
 
     /// Adds the groups that are not known yet, with their depths. Returns whether there were any.
@@ -302,12 +357,6 @@ impl Job {
         }
         self.groups.len() > before
     }
-}
-
-/// Lists the running processes of the `wanted` groups of this session.
-fn running_in(wanted: impl Fn(Group) -> bool) -> impl Iterator<Item = (Pid, Process)> {
-    process::list_session()
-        .filter(move |(_, it)| !it.is_zombie && Group::from_raw(it.group).is_some_and(&wanted))
 }
 
 #[cfg(test)]
@@ -334,7 +383,7 @@ mod tests {
         };
         let origin = Origin::parse("20 10 2 0 false").expect("an origin");
         let is_marked = |pid: Pid, _: &Process| marked.contains(&pid.as_raw_pid());
-        let groups = origin.groups(&rows.iter().map(process).collect(), SESSION, is_marked);
+        let groups = origin.groups(&rows.iter().map(process).collect(), &[SESSION], is_marked);
         groups.into_iter().collect()
     }
 

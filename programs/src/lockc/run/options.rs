@@ -101,7 +101,7 @@ pub(in crate::lockc) struct RunOptions {
     /// How long a success is remembered, or `forever`; required with --once
     ///
     /// Whole seconds, from a second or one period to 3660d. The default for --once-per is two
-    /// periods, and at least a period and a minute; for a duration of up to a day, at most a day.
+    /// periods, and at least a period and a minute.
     /// `lockc ls NAME/.once` lists the records of successes; `lockc break --record` removes one.
     #[arg(
         long,

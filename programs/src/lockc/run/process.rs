@@ -1,6 +1,6 @@
 //! Reads the state of processes from `/proc`. Without `/proc`, no process is found.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::fs;
 use std::iter::successors;
@@ -82,6 +82,12 @@ pub(super) fn lineage(table: &Table, pid: Pid) -> impl Iterator<Item = (Pid, &Pr
     successors(find(pid), move |(_, process)| find(process.parent?)).take(table.len())
 }
 
+/// Returns the processes of `lockc run` in `table`, which are the parents of watchdogs.
+pub(super) fn supervisors(table: &Table) -> HashSet<Pid> {
+    let watchdogs = table.values().filter(|it| it.name == WATCHDOG);
+    watchdogs.filter_map(|it| it.parent).collect()
+}
+
 /// Shows the first of some processes by name and id.
 pub(super) fn names(processes: &[(Pid, Process)]) -> impl fmt::Display {
     fmt::from_fn(move |f| {
@@ -108,10 +114,14 @@ pub(super) fn list_group(leader: Pid) -> impl Iterator<Item = (Pid, Process)> {
     listed.filter(move |(_, process)| process.group == number)
 }
 
-/// Lists the processes in the session of this process, in the sense of `setsid`.
-pub(super) fn list_session() -> impl Iterator<Item = (Pid, Process)> {
+/// Lists the processes in the session of this process, in the sense of `setsid`, those in the
+/// `other` sessions, and the leader of every session.
+pub(super) fn list_sessions(other: Vec<i32>) -> impl Iterator<Item = (Pid, Process)> {
     let own = session(None);
-    list_if(move |pid| session(Some(pid)) == own)
+    list_if(move |pid| {
+        let is_wanted = |it| Some(it) == own || it == pid.as_raw_pid() || other.contains(&it);
+        session(Some(pid)).is_some_and(is_wanted)
+    })
 }
 
 /// Reads only the `wanted` processes, because reading all takes long, and a deadline may be near.
@@ -140,7 +150,7 @@ mod tests {
         assert!(!this.is_zombie, "{this:?}");
         assert!(list().any(|(pid, _)| pid == getpid()));
         assert!(group.is_none_or(|it| list_group(it).any(|(pid, _)| pid == getpid())));
-        assert!(list_session().any(|(pid, _)| pid == getpid()));
+        assert!(list_sessions(vec![]).any(|(pid, _)| pid == getpid()));
     }
 
     #[test]

@@ -4,6 +4,7 @@
 //! as `nohup` and shells expect. One that was blocked stays blocked. Only SIGCHLD is never ignored.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::process::Process;
@@ -11,10 +12,50 @@ use crate::platform::{self, process_group, session};
 use crate::signals::{FATAL, Signals};
 use rustix::process::{Signal, getppid, kill_current_process_group};
 
-/// Starts to catch the signals that `lockc run` forwards to the command.
-pub(super) fn catch_forwarded() -> io::Result<Signals> {
-    let of_terminal = [Signal::WINCH, Signal::TSTP, Signal::CONT];
-    Signals::catch(platform::not_ignored(&[&FATAL[..], &of_terminal].concat())?)
+/// Receives the signals that `lockc run` forwards to the command.
+pub(super) struct Forwarded {
+    signals: Signals,
+    /// The handler of each signal sets its flag. Tokio tells of a signal only when some thread has
+    /// read a pipe, which can be later than the end of the command that the signal has caused.
+    flags: Vec<(Signal, Arc<AtomicBool>)>,
+}
+
+impl Forwarded {
+    pub(super) fn catch() -> io::Result<Self> {
+        let of_terminal = [Signal::WINCH, Signal::TSTP, Signal::CONT];
+        let caught = platform::not_ignored(&[&FATAL[..], &of_terminal].concat())?;
+        // A handler runs its actions in this order, so a flag is set before Tokio tells.
+        let register = |&signal: &Signal| {
+            let flag = Arc::<AtomicBool>::default();
+            signal_hook::flag::register(signal.as_raw(), flag.clone())?;
+            Ok((signal, flag))
+        };
+        let flags = caught.iter().map(register).collect::<io::Result<_>>()?;
+        let signals = Signals::catch(caught)?;
+        Ok(Self { signals, flags })
+    }
+
+    /// Waits for the next signal.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe.
+    pub(super) async fn next(&mut self) -> Signal {
+        let signal = self.signals.next().await;
+        for (_, flag) in self.flags.iter().filter(|(it, _)| *it == signal) {
+            flag.store(false, Ordering::SeqCst);
+        }
+        signal
+    }
+
+    /// The signals that have arrived, and that [`Self::next`] has not returned yet.
+    pub(super) fn pending(&self) -> impl Iterator<Item = Signal> {
+        let set = self
+            .flags
+            .iter()
+            .filter(|(_, it)| it.load(Ordering::SeqCst));
+        set.map(|(signal, _)| *signal)
+    }
 }
 
 static IGNORES_BROKEN_PIPES: AtomicBool = AtomicBool::new(false);

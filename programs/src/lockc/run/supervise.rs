@@ -24,13 +24,15 @@ use super::launch::launch;
 use super::left::LeftBehind;
 use super::options::Terms;
 use super::process::{self, Process, Table};
-use super::signals::suspend_job;
+use super::sentinel::Sentinel;
+use super::signals::{Forwarded, suspend_job};
 use super::stragglers::{Stragglers, Terminated};
 use super::terminal::Terminal;
 use super::watchdog::{Moment, Report, Watchdog, WatchdogCommand};
+use crate::death::SignalDeath;
 use crate::exit::{Exit, complain};
 use crate::platform;
-use crate::signals::Signals;
+use crate::signals::FATAL;
 use lockservice::clerk::{LockGuard, LossReason};
 
 /// The signals that reach the whole group even with `--single-child`. The lock of a suspended run
@@ -51,8 +53,8 @@ pub(super) struct Ended {
     pub(super) exit: Exit,
     /// Why the command was ended early, if it was.
     pub(super) cut_short: Option<Cut>,
-    /// The forwarded signal that has asked the command to end, if one has.
-    pub(super) stopped_by: Option<Signal>,
+    /// The signal that has stopped the command, if one has, and how this process then dies of it.
+    pub(super) stopped_by: Option<(Signal, SignalDeath)>,
     /// The processes that outlived the command, and were terminated.
     pub(super) terminated: Option<Terminated>,
     /// The processes that outlasted the grace period.
@@ -74,7 +76,7 @@ pub(super) enum Cut {
     NoWatchdog(io::Error),
 }
 
-/// Runs `command` with `environment` while `lock` is held.
+/// Runs `command` with `environment` while `lock` is held. `is_job`: its success is recorded.
 ///
 /// When it returns, also with an error, no process of the command's group is left. If the command
 /// was cut short, neither is any of the groups that it has made.
@@ -86,8 +88,9 @@ pub(super) async fn supervise(
     command: &[OsString],
     environment: &[(&str, String)],
     lock: &LockGuard,
-    signals: &mut Signals,
+    signals: &mut Forwarded,
     terms: Terms,
+    is_job: bool,
 ) -> io::Result<Ended> {
     // Orphans of the command become children of this process, which reaps them. Otherwise the
     // orphans could remain zombies, and their process group would seem to be alive.
@@ -100,7 +103,10 @@ pub(super) async fn supervise(
         lock,
         signals,
         terms,
+        is_job,
         terminal: Terminal::open(),
+        sentinel: None,
+        has_seen_ctrl_c: false,
         watchdog: Some(watchdog),
         reported_deadline: None,
         group,
@@ -132,7 +138,6 @@ pub(super) async fn supervise(
             biased;
             why = lock.lost(), if watch.cut_short.is_none() => watch.handle_loss(why),
             report = next_report(&mut watch.watchdog) => watch.handle_report(report).await,
-            // A signal that arrives together with the command's end may be the cause of that.
             signal = watch.signals.next() => watch.forward_signal(signal),
             _ = children.recv() => watch.check_children()?,
             () = sleep_until(next) => watch.enforce(),
@@ -147,11 +152,16 @@ async fn next_report(watchdog: &mut Option<Watchdog>) -> Report {
     }
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 struct Supervisor<'a> {
     lock: &'a LockGuard,
-    signals: &'a mut Signals,
+    signals: &'a mut Forwarded,
     terms: Terms,
+    is_job: bool,
     terminal: Option<Terminal>,
+    sentinel: Option<Sentinel>,
+    /// Whether a sentinel has died of SIGINT.
+    has_seen_ctrl_c: bool,
     watchdog: Option<Watchdog>,
     /// Until when the lock is safe, as the watchdog was last told, and when it was told.
     reported_deadline: Option<(Instant, Instant)>,
@@ -186,12 +196,14 @@ impl Supervisor<'_> {
         if !self.job.has_ended() {
             return None;
         }
-        let has_ended_it = self.watchdog.as_ref().is_some_and(Watchdog::has_ended_it);
-        if has_ended_it || Instant::now() >= self.deadline() {
-            self.cut(self.deadline_cause());
-            if !self.job.has_ended() {
-                return None;
-            }
+        let reports = self.watchdog.as_mut().map(Watchdog::pending_reports);
+        let mut reports = reports.unwrap_or_default();
+        reports.extend((Instant::now() >= self.deadline()).then_some(Report::Ends));
+        for &report in &reports {
+            self.note_report(report);
+        }
+        if !reports.is_empty() && !self.job.has_ended() {
+            return None;
         }
         if let Some(watchdog) = self.watchdog.take() {
             watchdog.tell(WatchdogCommand::LetGo);
@@ -201,10 +213,19 @@ impl Supervisor<'_> {
             exit,
             killed,
             cut_short: self.cut_short.take(),
-            stopped_by: self.stopped_by,
+            stopped_by: self.stopped_by.map(|it| (it, self.death_by(it))),
             terminated: self.terminated.take(),
             left: LeftBehind::find(),
         })
+    }
+
+    /// Ctrl-C was meant for the shell's whole job, also if it has reached only the command's group.
+    const fn death_by(&self, signal: Signal) -> SignalDeath {
+        if self.has_seen_ctrl_c && signal.as_raw() == Signal::INT.as_raw() {
+            SignalDeath::with_group(signal.as_raw())
+        } else {
+            SignalDeath::of_this_process(signal.as_raw())
+        }
     }
 
     /// Reaps the rest of a job that has ended, and returns the processes that were killed. A run
@@ -274,6 +295,13 @@ impl Supervisor<'_> {
         for &pid in self.job.asked() {
             self.tell(WatchdogCommand::Asked(pid));
         }
+        self.tell_sessions();
+    }
+
+    fn tell_sessions(&self) {
+        for &session in self.job.sessions() {
+            self.tell(WatchdogCommand::Session(session));
+        }
     }
 
     /// Spares these processes a second SIGTERM at the command's exit, also under a later watchdog.
@@ -318,8 +346,16 @@ impl Supervisor<'_> {
 
     async fn handle_report(&mut self, report: Report) {
         match report {
-            Report::Ends => self.cut(self.deadline_cause()),
             Report::Gone => self.replace_watchdog().await,
+            report => self.note_report(report),
+        }
+    }
+
+    fn note_report(&mut self, report: Report) {
+        match report {
+            Report::Ends => self.cut(self.deadline_cause()),
+            Report::Session(session) => self.job.note_session(session),
+            Report::Gone => {}
         }
     }
 
@@ -378,11 +414,17 @@ impl Supervisor<'_> {
         // The name of a process can be read only until the process is reaped.
         let mut overdue = Table::new();
         if self.kill_at.is_some_and(|at| Instant::now() >= at) {
-            overdue.extend(process::list_session());
+            overdue.extend(self.job.list());
         }
         while let Some((child, status)) = next_change()? {
             if status.terminating_signal() == Some(Signal::KILL.as_raw()) {
                 self.killed.extend(overdue.remove_entry(&child));
+            }
+            let is_reaped = |it: &mut Sentinel| it.pid() == child && !status.stopped();
+            if self.sentinel.take_if(is_reaped).is_some()
+                && status.terminating_signal() == Some(Signal::INT.as_raw())
+            {
+                self.note_ctrl_c();
             }
             if child != self.group.leader() {
                 continue;
@@ -395,11 +437,23 @@ impl Supervisor<'_> {
         Ok(())
     }
 
+    fn note_ctrl_c(&mut self) {
+        self.has_seen_ctrl_c = true;
+        self.interruptions.note(Signal::INT, Instant::now());
+    }
+
     fn has_ended(&mut self, status: WaitStatus) {
         let had_terminal = self.terminal.as_mut().is_some_and(Terminal::take_back);
         self.exit = Some(exit(status, had_terminal));
         let has_failed = status.exit_status() != Some(0);
+        if self.sentinel.take().is_some_and(Sentinel::was_interrupted) {
+            self.note_ctrl_c();
+        }
         let now = Instant::now();
+        // A signal that arrives together with the command's end may be the cause of that.
+        for signal in self.signals.pending() {
+            self.interruptions.note(signal, now);
+        }
         let verdict = self
             .interruptions
             .verdict(has_failed, now, self.terms.grace);
@@ -410,6 +464,7 @@ impl Supervisor<'_> {
         if verdict.was_asked || status.signaled() {
             self.job.extend(Reach::AllGroups);
             self.job.find_groups();
+            self.tell_sessions();
             if !self.job.has_ended() {
                 // If the user's signal or key press has already reached the command's own group,
                 // the processes of that group are not reported as terminated.
@@ -434,6 +489,13 @@ impl Supervisor<'_> {
             .map(Signal::as_raw)
             .contains(&by);
         let was_lent = terminal.is_lent();
+        if wants_terminal && self.is_job && self.sentinel.is_none() {
+            let warn = |error: &io::Error| {
+                let warning = format!("warning: Ctrl-C may not prevent the job's record: {error}");
+                complain("lockc", &warning);
+            };
+            self.sentinel = Sentinel::start(self.group).inspect_err(warn).ok();
+        }
         if wants_terminal && terminal.lend(self.group) {
             self.group.send(Signal::CONT);
         } else if by != Signal::STOP.as_raw() || was_lent || for_job {
@@ -455,6 +517,11 @@ impl Supervisor<'_> {
 
     fn forward_signal(&mut self, signal: Signal) {
         self.interruptions.note(signal, Instant::now());
+        if FATAL.contains(&signal) {
+            // The signal may end the processes by which the job's sessions are recognised.
+            self.job.search();
+            self.tell_sessions();
+        }
         if signal == Signal::TERM && !mem::replace(&mut self.has_forwarded_term, true) {
             return self.forward_first_term();
         }

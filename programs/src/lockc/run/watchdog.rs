@@ -23,6 +23,7 @@ pub(super) use self::watch::watch;
 use super::job::{Job, Origin, Reach};
 pub(super) use super::process::WATCHDOG as PROGRAM;
 use super::terminal;
+use super::unix_session::UnixSession;
 use crate::platform;
 
 /// A moment, by a clock that all processes of this machine share.
@@ -57,6 +58,8 @@ pub(super) enum WatchdogCommand {
     Until(Moment),
     /// Send this process no SIGTERM at `End`: it has got one.
     Asked(Pid),
+    /// End this session too, if the job is cut short.
+    Session(UnixSession),
     /// Note that the job gets a SIGTERM now, by which an outer run may announce its deadline.
     AskedByOuter,
     /// End the rest of the job, because its command has exited.
@@ -74,6 +77,7 @@ impl fmt::Display for WatchdogCommand {
             Self::Home(group) => write!(f, "home {group}"),
             Self::Until(Moment(since_start)) => write!(f, "until {}", since_start.as_nanos()),
             Self::Asked(pid) => write!(f, "asked {pid}"),
+            Self::Session(session) => write!(f, "session {session}"),
             Self::End(Reach::OwnGroup) => f.write_str("end own"),
             Self::End(Reach::AllGroups) => f.write_str("end all"),
             Self::AskedByOuter => f.write_str("by outer"),
@@ -100,6 +104,7 @@ impl FromStr for WatchdogCommand {
                 .ok()
                 .map(|nanos| Self::Until(Moment(Duration::from_nanos(nanos)))),
             Some(("asked", pid)) => pid.parse().ok().and_then(Pid::from_raw).map(Self::Asked),
+            Some(("session", it)) => UnixSession::parse(it).map(Self::Session),
             Some(("by", "outer")) => Some(Self::AskedByOuter),
             Some(("cut", "short")) => Some(Self::Cut),
             Some(("let", "go")) => Some(Self::LetGo),
@@ -125,6 +130,7 @@ mod tests {
             WatchdogCommand::End(Reach::OwnGroup),
             WatchdogCommand::End(Reach::AllGroups),
             WatchdogCommand::Asked(rustix::process::getpid()),
+            WatchdogCommand::Session(UnixSession::parse("18 901").expect("a session")),
             WatchdogCommand::AskedByOuter,
             WatchdogCommand::Cut,
             WatchdogCommand::LetGo,

@@ -55,6 +55,12 @@ async fn the_examples_of_a_pair_and_of_a_cluster_work() {
             servers.push(start(&script(&help, machine)));
             servers[machine - 1].line_with("listens on").await;
         }
+        if let Some((before, after)) = script(&help, 1).split_once("\nexec lockd ") {
+            let exports = before.lines().filter(|it| !it.starts_with("lockc"));
+            let rest: Vec<_> = exports.chain(after.lines().skip(1)).collect();
+            let ended = start(&rest.join("\n")).ended().await;
+            assert_eq!(ended.code, Some(0), "{role}: {ended:?}");
+        }
         let client = "lockc --servers 10.0.0.1:5100 --timeout 30 --tls-ca tls/ca.pem \
                       --tls-cert tls/client.pem --tls-key tls/client-key.pem lock x";
         let ended = start(client).ended().await;

@@ -69,7 +69,6 @@ impl Occasion {
     }
 
     fn lifetime(&self, remember: Remember) -> Result<Lifetime, OnceError> {
-        let day = Lifetime::DAY.duration();
         let time = match (remember, self) {
             (Remember::Forever, _) => return Ok(Lifetime::FOREVER),
             // With a record that is shorter than the period, the job would run twice in a period.
@@ -78,9 +77,7 @@ impl Occasion {
             }
             (Remember::For(time), _) => time,
             (Remember::Default, Self::Key(_)) => return Err(OnceError::NoRemember),
-            (Remember::Default, &Self::Period(length)) if length > day => 2 * length,
-            // The default is capped at a day, so that the record needs no value.
-            (Remember::Default, &Self::Period(length)) => day.min(length + length.max(LEAST_SKEW)),
+            (Remember::Default, &Self::Period(length)) => length + length.max(LEAST_SKEW),
         };
         Lifetime::new(time).ok_or(OnceError::InvalidRemember(time))
     }
@@ -109,7 +106,8 @@ mod tests {
             (60, 119, 60, 120),
             (3_600, 7_200, 7_200, 7_200),
             (3_600, 10_799, 7_200, 7_200),
-            (86_400, 90_000, 86_400, 86_400),
+            (50_400, 60_000, 50_400, 100_800),
+            (86_400, 90_000, 86_400, 172_800),
             (604_800, 700_000, 604_800, 1_209_600),
             (31_622_400, 7, 0, 63_244_800),
         ] {

@@ -12,7 +12,7 @@ use tokio::net::unix::pipe::{Receiver, Sender};
 use tokio::time::{Instant, timeout_at};
 
 use super::watch::{ENDS, READY};
-use super::{PROGRAM, WatchdogCommand};
+use super::{PROGRAM, UnixSession, WatchdogCommand};
 use crate::platform;
 
 /// A watchdog. Dropping the handle kills and reaps it: the group must be gone by then.
@@ -21,6 +21,8 @@ pub(in crate::lockc::run) struct Watchdog {
     pid: Pid,
     commands: Sender,
     reports: Receiver,
+    /// The bytes of the reports that were read, and not returned yet.
+    unread: Vec<u8>,
 }
 
 /// What a watchdog reports.
@@ -28,6 +30,8 @@ pub(in crate::lockc::run) struct Watchdog {
 pub(in crate::lockc::run) enum Report {
     /// The deadline is near, and the group was asked to end.
     Ends,
+    /// The job has started this session, which the watchdog is about to end.
+    Session(UnixSession),
     /// The watchdog is gone.
     Gone,
 }
@@ -60,11 +64,11 @@ impl Watchdog {
             pid,
             commands: Sender::from_owned_fd(OwnedFd::from(commands))?,
             reports: Receiver::from_owned_fd(OwnedFd::from(reports))?,
+            unread: Vec::new(),
         };
-        match timeout_at(deadline, watchdog.reports.read_u8()).await? {
-            Ok(READY) => Ok(watchdog),
-            Ok(_) => Err(io::ErrorKind::InvalidData.into()),
-            Err(error) => Err(error),
+        match timeout_at(deadline, watchdog.read_line()).await?? {
+            line if line == READY => Ok(watchdog),
+            _ => Err(io::ErrorKind::InvalidData.into()),
         }
     }
 
@@ -80,24 +84,50 @@ impl Watchdog {
     ///
     /// # Cancel safety
     ///
-    /// Safe: a report is one byte.
+    /// Safe.
     pub(in crate::lockc::run) async fn report(&mut self) -> Report {
+        while let Ok(line) = self.read_line().await {
+            if let Some(report) = parse(&line) {
+                return report;
+            }
+        }
+        Report::Gone
+    }
+
+    /// Returns the reports that have arrived, except that the watchdog is gone.
+    pub(in crate::lockc::run) fn pending_reports(&mut self) -> Vec<Report> {
+        let mut bytes = [0; 4_096];
+        // The read bypasses Tokio: if this process was stopped, the runtime has not polled the pipe
+        // since.
+        while let Ok(length @ 1..) = rustix::io::read(&self.reports, &mut bytes) {
+            self.unread.extend(&bytes[..length]);
+        }
+        let lines = std::iter::from_fn(|| self.take_line());
+        lines.filter_map(|line| parse(&line)).collect()
+    }
+
+    async fn read_line(&mut self) -> io::Result<String> {
         loop {
-            match self.reports.read_u8().await {
-                Ok(ENDS) => return Report::Ends,
-                Ok(_) => {}
-                Err(_) => return Report::Gone,
+            if let Some(line) = self.take_line() {
+                return Ok(line);
+            }
+            if self.reports.read_buf(&mut self.unread).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
             }
         }
     }
 
-    /// Whether the watchdog has asked the group to end because the deadline was near.
-    pub(in crate::lockc::run) fn has_ended_it(&self) -> bool {
-        let mut reports = [0; 64];
-        // The read bypasses Tokio: if this process was stopped, the runtime has not polled the pipe
-        // since.
-        let length = rustix::io::read(&self.reports, &mut reports).unwrap_or(0);
-        reports[..length].contains(&ENDS)
+    fn take_line(&mut self) -> Option<String> {
+        let end = self.unread.iter().position(|byte| *byte == b'\n')?;
+        let line = self.unread.drain(..=end).take(end);
+        Some(line.map(char::from).collect())
+    }
+}
+
+fn parse(line: &str) -> Option<Report> {
+    match line {
+        ENDS => Some(Report::Ends),
+        session => UnixSession::parse(session).map(Report::Session),
     }
 }
 

@@ -4,6 +4,7 @@
 //! process group of its own, and only waits for commands and for the deadline.
 
 use std::ffi::CString;
+use std::fmt::Display;
 use std::io::{self, Write as _};
 use std::os::fd::AsFd;
 use std::time::Duration;
@@ -16,14 +17,14 @@ use rustix::process::Pid;
 
 use super::countdown::{Countdown, Due};
 use super::terminal;
-use super::{Job, Moment, PROGRAM, Reach, WatchdogCommand};
+use super::{Job, Moment, PROGRAM, Reach, UnixSession, WatchdogCommand};
 use crate::exit::Exit;
 use crate::{options, platform};
 
 /// Reports that the watchdog has blocked its signals, and has set its name.
-pub(super) const READY: u8 = b'r';
+pub(super) const READY: &str = "ready";
 /// Reports that the deadline is near, and the group was asked to end.
-pub(super) const ENDS: u8 = b'e';
+pub(super) const ENDS: &str = "ends";
 
 /// The capacity of a pipe.
 const PIPE_BYTES: usize = 64 * 1024;
@@ -43,7 +44,7 @@ pub(in crate::lockc::run) struct Grace {
     grace: Duration,
 }
 
-/// Runs the watchdog: reads commands from stdin, and reports on stdout.
+/// Runs the watchdog: reads commands from stdin, and reports on stdout, a line for each.
 pub(in crate::lockc::run) fn watch(Grace { grace }: Grace) -> Exit {
     let mut watch = WatchdogLoop {
         countdown: Countdown::new(grace),
@@ -144,7 +145,7 @@ impl WatchdogLoop {
         if self.countdown.end(now) {
             job.extend(Reach::AllGroups);
         }
-        job.cut(is_announced);
+        job.cut(is_announced, report_sessions);
     }
 
     /// Reads all pending commands, so that the watchdog does not act on an outdated one.
@@ -185,11 +186,16 @@ impl WatchdogLoop {
                     job.note_asked(pid);
                 }
             }
+            WatchdogCommand::Session(session) => {
+                if let Some(job) = &mut self.job {
+                    job.note_session(session);
+                }
+            }
             WatchdogCommand::End(reach) => {
                 if let Some(job) = &mut self.job
                     && self.countdown.end(Moment::now())
                 {
-                    job.terminate(reach);
+                    job.terminate(reach, report_sessions);
                 }
             }
             WatchdogCommand::Cut => self.cut(Moment::now(), false),
@@ -199,9 +205,17 @@ impl WatchdogLoop {
     }
 }
 
-fn report(what: u8) -> io::Result<()> {
+/// `lockc run` must wait for these sessions, and cannot find them once their parents have ended.
+fn report_sessions(sessions: &[UnixSession]) {
+    for session in sessions {
+        // The job must be ended in any case.
+        let _ = report(session);
+    }
+}
+
+fn report(what: impl Display) -> io::Result<()> {
     let mut stdout = io::stdout();
-    match stdout.write_all(&[what]).and_then(|()| stdout.flush()) {
+    match writeln!(stdout, "{what}").and_then(|()| stdout.flush()) {
         // A broken pipe means that `lockc run` is gone, which the watchdog also learns from the end
         // of stdin.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),

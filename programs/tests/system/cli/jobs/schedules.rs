@@ -104,3 +104,30 @@ async fn a_start_that_is_skipped_for_the_zone_of_cron_warns_even_if_quiet() {
         for _ in 1 2; do TZ=$zone lockc run -q --once-per "$schedule" local -- true; done"#;
     group.script(twice).await.expect(0, "of /etc/localtime");
 }
+
+#[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs the `date` of GNU")]
+async fn the_last_day_and_the_last_or_first_weekday_of_a_month_begin_periods() {
+    on_both_engines(async |group| {
+        for (schedule, at, start) in [
+            ("0 3 L * *", "2024-03-30", "2024-02-29"),
+            ("0 3 * * 5L", "2024-03-28", "2024-02-23"),
+            ("0 3 * * MON#1", "2024-03-31", "2024-03-04"),
+        ] {
+            let run = format!("lockc run -q --once-per '{schedule}' --time-zone UTC --at {at}");
+            let print = "job -- sh -c 'date -u -d @$LOCK_PERIOD +%FT%R'";
+            let ran = group.script(&format!("{run} {print}")).await;
+            assert_eq!(ran.expect(0, ""), format!("{start}T03:00\n"));
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_record_of_a_daily_job_lasts_two_days() {
+    on_both_engines(async |group| {
+        let ran = group.script("lockc run --once-per 1d job -- true").await;
+        ran.expect(0, "remembered for 2 days");
+    })
+    .await;
+}

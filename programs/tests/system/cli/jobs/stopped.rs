@@ -73,20 +73,31 @@ async fn a_plain_run_and_a_failed_job_keep_the_exit_code_of_the_command() {
     .await;
 }
 
-/// systemd signals all processes of a unit, so the job may be gone before `lockc` runs again.
+/// systemd signals all processes of a unit, so the job may be gone before `lockc` runs again. With
+/// `--verbose`, `lockc` has one more thread that can take the signal.
 #[tokio::test]
 async fn a_signal_that_arrives_together_with_the_end_of_the_job_prevents_its_record() {
     on_both_engines(async |group| {
-        let job = "kill -STOP $PPID; kill -TERM $PPID; (sleep 1; kill -CONT $PPID) & exit 0";
+        let job = "kill -STOP $PPID; kill -TERM $PPID; (sleep .2; kill -CONT $PPID) & exit 0";
         let run = async |number| {
             let name = format!("job{number}");
-            let ended = group
-                .script(&format!("{ONCE} {name} -- sh -c '{job}'"))
-                .await;
+            let verbose = ONCE.replace("-q", "--verbose");
+            let script = format!("{verbose} {name} -- sh -c '{job}'");
+            let ended = group.script(&script).await;
             assert!(ended.err.contains("is not recorded"), "{ended:?}");
-            assert!(!is_done(&group, &name).await);
         };
-        join_all((0..10).map(run)).await;
+        for round in 0..10 {
+            join_all((5 * round..5 * round + 5).map(run)).await;
+        }
+        assert_eq!(
+            group
+                .script("lockc ls --json")
+                .await
+                .out
+                .matches(".once")
+                .count(),
+            0
+        );
     })
     .await;
 }

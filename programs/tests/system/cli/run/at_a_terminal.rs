@@ -159,6 +159,43 @@ async fn ctrl_c_interrupts_a_command_whether_it_has_the_terminal_or_not() {
 }
 
 #[tokio::test]
+async fn a_job_that_has_the_terminal_is_recorded_unless_ctrl_c_was_pressed() {
+    let fixture = Fixture::new().await;
+    let mut shell = Shell::start(&fixture).await;
+    let once = "run --once key --remember 1h x";
+    let script = format!("trap \"exit 0\" INT; echo re\"\"ady; {} read b", FIRST[1]);
+    shell.runs_under(once, &script).await;
+    shell.does(FIRST[1]).await;
+    shell.types(CTRL_C).await;
+    shell.shows("stopped by SIGINT").await;
+    shell.has_code(130).await;
+
+    shell.runs_under(once, &script).await;
+    shell.does(FIRST[1]).await;
+    shell.suspends().await;
+    shell.types("fg\non\n").await;
+    let before = shell.shows("is remembered").await;
+    assert!(!before.contains("sentinel"), "{before}");
+    shell.has_code(0).await;
+}
+
+#[tokio::test]
+async fn ctrl_c_ends_the_script_around_a_job_that_it_has_stopped() {
+    let fixture = Fixture::new().await;
+    for first in FIRST {
+        let script = format!(
+            "{LOCKC} run --once key --remember 1h x sh -c 'trap \"exit 0\" INT; echo ready; \
+             {first} while :; do sleep 0.01; done'; echo went \"\"on"
+        );
+        let mut shell = Shell::carries_out(&fixture, "bash", &script);
+        shell.does(first).await;
+        shell.types(CTRL_C).await;
+        let rest = shell.ends().await;
+        assert!(!rest.contains("went on"), "{first}: {rest}");
+    }
+}
+
+#[tokio::test]
 async fn ctrl_z_suspends_a_command_and_it_goes_on_in_the_foreground() {
     let fixture = Fixture::new().await;
     let mut shell = Shell::start(&fixture).await;

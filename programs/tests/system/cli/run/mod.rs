@@ -212,7 +212,7 @@ async fn a_zombie_in_the_group_does_not_hold_the_lock() {
     let fixture = Fixture::new().await;
     for (ending, signal) in [("exit 3", None), ("sleep 1000 & wait", Some(Signal::TERM))] {
         let daemon = "echo $$; exec sleep 1000 </dev/null >/dev/null 2>&1";
-        let script = format!("(true & exec setsid sh -c '{daemon}') & read go; {ending}");
+        let script = format!("( (true & exec setsid sh -c '{daemon}') & ); read go; {ending}");
         let mut run = fixture.run("--lease 1h --grace 30m x", &script);
         let daemon = run.line().await.parse().expect("a number");
         run.tell("go").await;

@@ -108,7 +108,7 @@ async fn a_lock_stays_taken_for_as_long_as_it_was_asked_for_or_until_it_is_broke
     let mut next = fixture.run("-n x", "true");
     let (_, err) = next.rest().await;
     assert_eq!(next.exited().await.code(), Some(1), "{err}");
-    assert!(err.contains("x is kept for 59m"), "{err}");
+    assert!(err.contains("x is retained for 59m"), "{err}");
     fixture.break_lock("x", &token).await;
     assert_eq!(fixture.code("-n x", "exit 5").await, Some(5));
 }

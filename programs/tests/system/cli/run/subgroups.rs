@@ -1,4 +1,4 @@
-//! The process groups that a command makes end if its run is cut short, and only then.
+//! The process groups and sessions that a command makes end if its run is cut short, and only then.
 
 use std::os::unix::process::ExitStatusExt as _;
 
@@ -147,18 +147,82 @@ async fn work_in_another_group_may_clean_up_and_its_end_is_reported() {
     }
 }
 
+/// The first signal ends the parent of each session, which its leader outlives.
 #[tokio::test]
-async fn a_daemon_in_a_session_of_its_own_outlives_a_run_that_is_cut_short() {
+async fn a_session_whose_parent_is_in_the_job_ends_before_a_run_that_is_cut_short() {
     let fixture = Fixture::new().await;
-    for (round, cut) in CUTS.into_iter().enumerate() {
-        let name = round.to_string();
-        let script = format!("setsid {WORK} & wait");
-        let mut run = Run::start(&fixture, BRIEF_GRACE, &name, &script).await;
-        let watchdog = run.lockc.watchdog().await;
-        run.cut(&fixture, &name, cut).await;
-        run.lockc.exited().await;
-        wait_until("the watchdog ends", TIMEOUT, async || has_exited(watchdog)).await;
-        run.kill_work().await;
+    let scripts = [
+        format!("(setsid {WORK}; exit); exit"),
+        format!("(setsid -w setsid -w timeout 1h {WORK}; exit); exit"),
+        format!("{LOCKC} run --lease 1h inner-$$ -- setsid -w {WORK}; exit"),
+    ];
+    let check = async |(number, script): (usize, &String)| {
+        for (round, cut) in CUTS.into_iter().enumerate() {
+            let name = format!("{number}-{round}");
+            let mut run = Run::start(&fixture, BRIEF_GRACE, &name, script).await;
+            run.cut(&fixture, &name, cut).await;
+            run.lockc.exited().await;
+            if matches!(cut, Cut::Lockc(Signal::KILL)) {
+                run.witness.is_freed().await;
+            } else {
+                assert!(has_exited(run.work), "{cut:?}: {script}");
+            }
+        }
+    };
+    join_all(scripts.iter().enumerate().map(check)).await;
+}
+
+/// There the watchdog sends the first signal, and `lockc` can no longer find the session itself.
+#[tokio::test]
+async fn a_session_ends_before_a_run_that_reaches_its_limit() {
+    let fixture = Fixture::new().await;
+    let script = format!("setsid {WORK}; exit");
+    let words = "--lease 1h --grace 1s --at-most 2s";
+    let mut run = Run::start(&fixture, words, "x", &script).await;
+    run.lockc.send(Signal::STOP);
+    wait_until("the command ends", TIMEOUT, async || {
+        has_exited(run.command)
+    })
+    .await;
+    run.lockc.send(Signal::CONT);
+    assert_eq!(run.lockc.exited().await.code(), Some(75));
+    assert!(has_exited(run.work));
+}
+
+#[tokio::test]
+async fn a_session_outlives_a_command_that_exits_by_itself_also_after_a_reload() {
+    let fixture = Fixture::new().await;
+    let script = format!(
+        "trap 'echo hup; hup=1' HUP; setsid {WORK} 2>&- & \
+         until [ $hup ]; do sleep 0.05; done 2>&-; read go; sleep 1"
+    );
+    let mut run = Run::start(&fixture, BRIEF_GRACE, "x", &script).await;
+    run.lockc.send(Signal::HUP);
+    run.lockc.says("hup").await;
+    run.lockc.tell("go").await;
+    assert_eq!(run.lockc.exited().await.code(), Some(0));
+    run.kill_work().await;
+}
+
+#[tokio::test]
+async fn a_daemon_that_has_forked_away_outlives_a_run_that_is_cut_short() {
+    let fixture = Fixture::new().await;
+    // The id of the daemon is printed only after its parent has exited.
+    let script = format!("echo $(setsid -f {WORK} | head -n 1); cat");
+    let nested = format!(
+        "{LOCKC} run --lease 1h inner-$$ sh -c \"{}\"",
+        escaped(&script)
+    );
+    for (number, script) in [script, nested].iter().enumerate() {
+        for (round, cut) in CUTS.into_iter().enumerate() {
+            let name = format!("{number}-{round}");
+            let mut run = Run::start(&fixture, BRIEF_GRACE, &name, script).await;
+            let watchdog = run.lockc.watchdog().await;
+            run.cut(&fixture, &name, cut).await;
+            run.lockc.exited().await;
+            wait_until("the watchdog ends", TIMEOUT, async || has_exited(watchdog)).await;
+            run.kill_work().await;
+        }
     }
 }
 

@@ -1,0 +1,75 @@
+//! The Unix sessions that a job has started, as `su -c` does.
+//!
+//! A session is the job's while the parent of its leader is. A daemon forks away from its parent,
+//! and `lockc run` adopts it, so no `lockc run` counts as a parent.
+
+use std::fmt;
+
+use rustix::process::Pid;
+
+use super::process::{Process, Table, supervisors};
+
+/// A session in the sense of `setsid`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct UnixSession {
+    leader: Pid,
+    /// When the leader was started, which tells it from a later process with its id.
+    started: u64,
+}
+
+impl UnixSession {
+    /// Returns the sessions whose leader has a parent that `is_of_job`.
+    pub(super) fn started_by(table: &Table, is_of_job: impl Fn(&Process) -> bool) -> Vec<Self> {
+        let supervisors = supervisors(table);
+        let is_parent =
+            |pid| !supervisors.contains(&pid) && table.get(&pid).is_some_and(&is_of_job);
+        let leaders = table.iter().filter(|(pid, process)| {
+            process.session == pid.as_raw_pid() && process.parent.is_some_and(is_parent)
+        });
+        let session = |(&leader, process): (&Pid, &Process)| Self {
+            leader,
+            started: process.started,
+        };
+        leaders.map(session).collect()
+    }
+
+    pub(super) const fn number(self) -> i32 {
+        self.leader.as_raw_pid()
+    }
+
+    /// Whether the session has ended, and another process has its number now.
+    pub(super) fn is_reused(&self) -> bool {
+        Process::read(self.leader).is_some_and(|it| it.started != self.started)
+    }
+
+    /// Reads what `Display` has written.
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let (leader, started) = text.split_once(' ')?;
+        Some(Self {
+            leader: Pid::from_raw(leader.parse().ok()?)?,
+            started: started.parse().ok()?,
+        })
+    }
+}
+
+impl fmt::Display for UnixSession {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.leader, self.started)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::process::getpid;
+
+    use super::*;
+
+    #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
+    fn a_later_process_with_the_id_of_its_leader_is_not_of_the_session() {
+        let leader = getpid();
+        let started = Process::read(leader).expect("it is there").started;
+        let is_reused = |started| UnixSession { leader, started }.is_reused();
+        assert!(!is_reused(started) && is_reused(started - 1));
+    }
+}
