@@ -51,6 +51,10 @@ pub mod poison {
     pub use crate::poison::{locked, unpoisoned};
 }
 
+pub mod record {
+    pub use crate::service::record::{KeyOrPeriod, Record, prefix_of, prefixes_of, split};
+}
+
 pub mod rpc {
     pub use crate::rpc::*;
 }
@@ -111,7 +115,6 @@ pub mod types {
     pub use crate::types::escape::escape_unprintable;
     pub use crate::types::lifetime::Lifetime;
     pub use crate::types::pattern::{LockPattern, LockPatterns, PatternError};
-    pub use crate::types::record::Record;
 }
 
 #[cfg(feature = "_tls")]

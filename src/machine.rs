@@ -47,6 +47,7 @@ mod values;
 use std::fmt;
 use std::time::Duration;
 
+use crate::service::record::stated_lifetime;
 use crate::service::{AcquireAttributes, CallId, GrantEnd, Refusal, Revision, SessionTerms, Verb};
 use crate::types::{
     ClusterId, Digest, IdentityHash, Lifetime, LockName, OpNumber, Retention, ServerId, SessionId,
@@ -411,7 +412,7 @@ impl Machine {
     pub(crate) fn time_left(&self, token: Token) -> Option<(Duration, Option<Lifetime>)> {
         let lock = self.retained.get(token)?;
         let entry = self.locks.entry_at(&lock.name, lock.ordinal)?;
-        let record = Lifetime::of_record(&lock.name, self.values.get(&entry.request));
+        let record = stated_lifetime(&lock.name, self.values.get(&entry.request));
         let left = record.map_or_else(|| lock.left.duration(), |it| it.time_left(lock.left));
         Some((left, record))
     }

@@ -9,7 +9,6 @@ pub(crate) mod escape;
 pub(crate) mod lifetime;
 mod member;
 pub(crate) mod pattern;
-pub(crate) mod record;
 mod server;
 mod session;
 mod text;
@@ -40,7 +39,6 @@ pub use self::member::{MemberId, MemberIdError, Term};
 #[cfg(feature = "server")]
 pub(crate) use self::pattern::LockPattern;
 pub(crate) use self::pattern::LockPatterns;
-pub(crate) use self::record::Record;
 pub use self::server::{ServerId, ServerIdError};
 pub use self::session::{ClientAddress, Retention, RetentionError, SessionName, SessionNameError};
 use self::text::text_type;

@@ -8,54 +8,12 @@
 use serde::{Deserialize, Serialize};
 
 use lockservice::inspect::{EndedGrant, GrantEnd, LockInfo};
-use lockservice::internals::types::Lifetime;
+use lockservice::internals::record::{KeyOrPeriod, split};
 use lockservice::types::{ClientAddress, LockName, SessionName, Token, UnixTime};
 
 /// How the session of an imported record is named: this text, the time, and who ran the job.
 const IMPORTED: &str = "imported success of ";
 const BY: &str = " by ";
-
-/// What a job has succeeded for.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[serde(untagged)]
-pub(crate) enum KeyOrPeriod {
-    Key {
-        key: String,
-    },
-    Period {
-        /// Its start, in seconds since 1970.
-        period: u64,
-        period_seconds: u64,
-    },
-}
-
-impl KeyOrPeriod {
-    /// Parses what follows the name of a job in the name of its record.
-    fn parse(suffix: &str) -> Option<Self> {
-        if let Some(key) = suffix.strip_prefix(Lifetime::KEY_INFIX) {
-            return (!key.is_empty()).then(|| Self::Key { key: key.into() });
-        }
-        let period = suffix.strip_prefix(Lifetime::PERIOD_INFIX)?;
-        let (length, start) = period.split_once("s/")?;
-        Some(Self::Period {
-            period: start.parse().ok()?,
-            period_seconds: length.parse().ok()?,
-        })
-    }
-}
-
-/// Splits the name of a record into its job and the rest. If a name or a key contains `/.once/`,
-/// several jobs share the record, and this returns the one with the shortest name.
-pub(crate) fn split(record: &LockName) -> Option<(&str, KeyOrPeriod)> {
-    let record = record.as_str();
-    let mut slashes = record.match_indices('/').filter(|(at, _)| *at > 0);
-    slashes.find_map(|(at, _)| Some((&record[..at], KeyOrPeriod::parse(&record[at..])?)))
-}
-
-/// The common beginning of the names of all records of `job`.
-pub(crate) fn prefix_of(job: &str) -> String {
-    format!("{job}/.once")
-}
 
 /// Whether `lock` is a record and nothing else: nobody works under it, or waits for it.
 pub(crate) fn is_record(lock: &LockInfo) -> bool {
@@ -130,7 +88,7 @@ impl Success {
 
     /// What `job` has succeeded for; none if this is the success of another job.
     pub(crate) fn occasion(&self, job: &str) -> Option<KeyOrPeriod> {
-        KeyOrPeriod::parse(self.record.as_str().strip_prefix(job)?)
+        KeyOrPeriod::of(&self.record, job)
     }
 
     /// Who ran the job.
@@ -173,20 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_is_listed_under_the_shortest_job_and_counts_for_each() {
-        for (record, job) in [
-            ("a/b/.once/2031-04-05T01:00:00.000Z", Some("a/b")),
-            ("a/.once-per/5s/10", Some("a")),
-            ("a/.once/k/.once-per/5s/10", Some("a")),
-            ("a/.once-per/5s/10/.once/k", Some("a/.once-per/5s/10")),
-            ("/.once/.once/k", Some("/.once")),
-            ("a/.once/", None),
-            ("a/.oncer/k", None),
-            ("a/.once-per/week", None),
-        ] {
-            let name = record.parse().expect("a name");
-            assert_eq!(split(&name).map(|it| it.0), job, "{record}");
-        }
+    fn a_record_that_several_jobs_share_counts_for_each() {
         let shared = success("a/.once/b/.once/c", 0, None);
         assert!(shared.is_of("a") && shared.is_of("a/.once/b"));
         assert!(!success("a/.oncer/.once/c", 0, None).is_of("a"));

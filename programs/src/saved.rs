@@ -17,7 +17,8 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::backup::{Backup, SavedLocks};
 use self::backup::{Retained, VERSION};
-use crate::records::{Success, split};
+use crate::records::Success;
+use lockservice::internals::record::split;
 use lockservice::internals::server::{HolderConflict, SavedHolder, SavedState};
 use lockservice::internals::types::Lifetime;
 use lockservice::internals::user_file::{FileError, FileKind};

@@ -13,10 +13,10 @@ use std::time::Duration;
 use super::owned::{Owner, RetainedLock};
 use super::queue_entry::{AcquireRequest, Grant, Ordinal, QueueEntry};
 use super::{Command, Machine};
-use crate::service::{AcquireAttributes, LockMode, SessionTerms};
+use crate::service::{AcquireAttributes, LockMode, SessionTerms, StoredRecord, record};
 use crate::types::{
-    ClientAddress, ClientId, ClusterId, Lease, Lifetime, LockName, LockValue, OpNumber, Retention,
-    Seq, ServerId, SessionId, SessionName, Token, UnixTime,
+    ClientAddress, ClientId, ClusterId, Lease, Lifetime, LockName, OpNumber, Retention, Seq,
+    ServerId, SessionId, SessionName, Token, UnixTime,
 };
 
 /// The issuer of a cluster's tokens.
@@ -89,14 +89,11 @@ impl SavedHolder {
     /// Returns the holder of a record that has `lifetime` left, without a name or an address.
     #[must_use]
     pub fn of_record(name: LockName, since: UnixTime, lifetime: Lifetime) -> Self {
-        let value = lifetime.value().and_then(|it| LockValue::new(it).ok());
+        let stored = StoredRecord::new(lifetime);
         Self {
             name,
-            mode: LockMode::Shared,
-            attributes: AcquireAttributes {
-                value,
-                ..AcquireAttributes::default()
-            },
+            mode: stored.mode,
+            attributes: stored.attributes,
             since,
             session_name: None,
             address: None,
@@ -216,7 +213,7 @@ impl SavedState {
     #[must_use]
     pub fn contents(&self) -> SavedContents {
         let retained = self.machine.retained.iter();
-        let records = retained.filter(|(_, it)| Lifetime::of_record(&it.name, None).is_some());
+        let records = retained.filter(|(_, it)| record::split(&it.name).is_some());
         let records = records.count() as u64;
         SavedContents {
             records,
@@ -355,7 +352,7 @@ impl Machine {
     fn retention_for(&self, name: &LockName, ordinal: Ordinal, time: Duration) -> Retention {
         let entry = self.locks.entry_at(name, ordinal);
         let value = entry.and_then(|it| self.values.get(&it.request));
-        retention(Lifetime::of_record(name, value), time)
+        retention(record::stated_lifetime(name, value), time)
     }
 }
 

@@ -7,9 +7,9 @@
 
 use std::time::Duration;
 
+#[cfg(feature = "server")]
+use super::LockValue;
 use super::Retention;
-#[cfg(any(test, feature = "server"))]
-use super::{LockName, LockValue};
 
 const DAY: u32 = 86_400;
 
@@ -25,11 +25,6 @@ impl Lifetime {
     /// It never ends. Listings show it as a hundred years, which every client can format.
     pub const FOREVER: Self = Self(36_500 * DAY);
 
-    /// What follows the name of a job in the name of a key's record.
-    pub const KEY_INFIX: &str = "/.once/";
-    /// What follows the name of a job in the name of a period's record.
-    pub const PERIOD_INFIX: &str = "/.once-per/";
-
     /// None unless `time` is whole seconds, from a second to [`Self::LONGEST`].
     #[must_use]
     pub fn new(time: Duration) -> Option<Self> {
@@ -38,16 +33,9 @@ impl Lifetime {
         is_valid.then_some(Self(seconds))
     }
 
-    /// The lifetime that a retained lock states, or else a day. None if the lock is no record.
-    #[cfg(any(test, feature = "server"))]
-    pub(crate) fn of_record(name: &LockName, value: Option<&LockValue>) -> Option<Self> {
-        let name = name.as_str();
-        let is_record = name.contains(Self::KEY_INFIX) || name.contains(Self::PERIOD_INFIX);
-        is_record.then(|| value.and_then(Self::parse).unwrap_or(Self::DAY))
-    }
-
-    #[cfg(any(test, feature = "server"))]
-    fn parse(value: &LockValue) -> Option<Self> {
+    /// Reads what [`Self::value`] has written.
+    #[cfg(feature = "server")]
+    pub(crate) fn parse(value: &LockValue) -> Option<Self> {
         match value.as_str().strip_prefix("remember=")? {
             "forever" => Some(Self::FOREVER),
             time => Self::new(Duration::from_secs(time.strip_suffix('s')?.parse().ok()?)),
@@ -91,30 +79,6 @@ impl Lifetime {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn read(name: &str, value: Option<&str>) -> Option<Lifetime> {
-        let value = value.map(|it| LockValue::new(it).expect("a value"));
-        Lifetime::of_record(&name.parse().expect("a name"), value.as_ref())
-    }
-
-    /// Releases must agree on these values, as they are stored.
-    #[test]
-    fn a_record_states_a_lifetime_above_a_day_in_its_value() {
-        for (lifetime, value) in [
-            (Lifetime::DAY, None),
-            (Lifetime(DAY + 1), Some("remember=86401s")),
-            (Lifetime::LONGEST, Some("remember=316224000s")),
-            (Lifetime::FOREVER, Some("remember=forever")),
-        ] {
-            assert_eq!(lifetime.value().as_deref(), value);
-            assert_eq!(read("job/.once/key", value), Some(lifetime));
-            assert_eq!(read("job/.once-per/1s/7", value), Some(lifetime));
-            assert_eq!(read("job/.oncer", value), None);
-        }
-        for value in ["", "remember=0s", "remember=9", "remember=316224001s"] {
-            assert_eq!(read("job/.once/key", Some(value)), Some(Lifetime::DAY));
-        }
-    }
 
     #[test]
     fn a_retention_never_stands_for_less_than_the_time_left() {

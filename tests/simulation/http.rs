@@ -14,11 +14,11 @@ use lockservice::Server;
 use lockservice::clerk::Refusal;
 use lockservice::inspect::LockMode;
 use lockservice::internals::clerk::{Occasion, Remember};
+use lockservice::internals::record::Record;
 use lockservice::internals::server::{
     Gateway, GatewayClient, GatewayError, GatewaySession, Secret,
 };
 use lockservice::internals::service::AcquireAttributes;
-use lockservice::internals::types::Record;
 use lockservice::protocol::SessionTerms;
 use lockservice::transport::Stream;
 use lockservice::types::{Lease, LockName, ServerId, Token};

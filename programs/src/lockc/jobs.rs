@@ -21,11 +21,12 @@ use super::schedule::Period;
 use super::successes::ended_successes;
 use super::{exit_after, print, print_either};
 use crate::exit::{Exit, complain};
-use crate::records::{KeyOrPeriod, Success, split};
+use crate::records::Success;
 use crate::saved;
 use crate::view::jobs::Jobs;
 use crate::view::table::terminal_width;
 use lockservice::clerk::{Clerk, InspectError};
+use lockservice::internals::record::{KeyOrPeriod, split};
 
 pub(super) async fn run(mut client: LazyClient, options: JobsOptions) -> Exit {
     if options.command.is_some() && (options.json || !options.prefix.is_empty()) {

@@ -9,8 +9,9 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::ROUNDING_SECONDS;
-use crate::records::{Success, split};
+use crate::records::Success;
 use lockservice::inspect::{LockInfo, LockMode};
+use lockservice::internals::record::split;
 use lockservice::internals::server::SavedHolder;
 use lockservice::internals::service::AcquireAttributes;
 use lockservice::types::{ClientAddress, LockName, LockValue, SessionName, Token, UnixTime};

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use serde::{Serialize, Serializer};
 
 use super::locks::{QueueEntryView, is_false};
-use crate::records::{KeyOrPeriod, Success, split};
+use crate::records::Success;
 use lockservice::inspect::{LockInfo, QueueEntryInfo};
+use lockservice::internals::record::{KeyOrPeriod, split};
 
 /// The first jobs, by name, of those with a prefix.
 #[derive(Debug)]

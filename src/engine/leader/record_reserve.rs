@@ -5,8 +5,8 @@
 //! While they are exceeded, no further job gets its lock.
 
 use crate::machine::Machine;
+use crate::service::record::possible_jobs;
 use crate::service::{EntryChange, Request};
-use crate::types::{Lifetime, LockName};
 
 /// Whether `request` takes or retains the record of a job whose lock is held.
 pub(super) fn records_running_job(machine: &Machine, request: &Request) -> bool {
@@ -22,14 +22,7 @@ pub(super) fn records_running_job(machine: &Machine, request: &Request) -> bool 
         Request::Retain { id, acquired, .. } => machine.name_of(id.session, *acquired),
         _ => None,
     };
-    record.is_some_and(|record| jobs_of(record).any(|job| machine.is_held(&job)))
-}
-
-/// The jobs that `record` can belong to. There are several if a name or a key contains an infix.
-fn jobs_of(record: &LockName) -> impl Iterator<Item = LockName> {
-    let record = record.as_str();
-    [Lifetime::KEY_INFIX, Lifetime::PERIOD_INFIX]
-        .into_iter()
-        .flat_map(|infix| record.match_indices(infix))
-        .filter_map(|(end, _)| record[..end].parse().ok())
+    let jobs = record.into_iter().flat_map(possible_jobs);
+    let mut jobs = jobs.filter_map(|job| job.parse().ok());
+    jobs.any(|job| machine.is_held(&job))
 }

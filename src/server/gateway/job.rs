@@ -14,10 +14,10 @@
 use super::GatewayClient;
 use super::session::{GatewayError, GatewaySession};
 use crate::service::{
-    AcquireAttributes, AcquireOptions, Acquired, EntryChange, FoundEntry, LockMode, Refusal,
-    Request,
+    AcquireOptions, Acquired, EntryChange, FoundEntry, LockMode, Record, Refusal, Request,
+    StoredRecord,
 };
-use crate::types::{LockName, LockValue, Record, Retention, Seq, Token};
+use crate::types::{LockName, Seq, Token};
 
 impl GatewayClient {
     /// Errors with [`GatewayError::Done`] if there is a job, and it has succeeded.
@@ -152,20 +152,16 @@ impl GatewaySession<'_> {
     }
 
     async fn take_record(&self, record: &Record) -> Result<(), GatewayError> {
-        let value = record.lifetime.value().map(LockValue::new);
-        let attributes = AcquireAttributes {
-            value: value.map(|it| it.expect("a lifetime has few digits")),
-            ..AcquireAttributes::default()
-        };
+        let stored = StoredRecord::new(record.lifetime);
         let request = Request::AcquireEntry {
             client: self.secret.client,
             session: self.secret.session,
             name: record.name.clone(),
             options: AcquireOptions {
-                mode: LockMode::Shared,
+                mode: stored.mode,
                 waits: false,
             },
-            attributes: attributes.into(),
+            attributes: stored.attributes.into(),
         };
         match self.client.step(request).await?.try_into()? {
             Acquired::Held => Err(GatewayError::RecordHeld(record.name.clone())),
@@ -179,12 +175,11 @@ impl GatewaySession<'_> {
         found: &FoundEntry,
         acquired: Seq,
     ) -> Result<bool, Refusal> {
-        let retention = Retention::new(lifetime.retention(lifetime.duration()));
         let request = Request::ChangeEntry {
             id: self.call_id(found.next_call),
             name: name.clone(),
             acquired,
-            change: EntryChange::Retain(retention.expect("it is capped at the maximum")),
+            change: EntryChange::Retain(StoredRecord::new(*lifetime).retention),
         };
         self.client.step(request).await?.try_into()
     }

@@ -15,8 +15,10 @@ use super::session::{GatewayError, GatewaySession, open};
 use super::{GatewayClient, Secret};
 use crate::config::{CALL_TIMEOUT, RETRY_DELAY_MAX};
 use crate::server::rpc::ClientHandler;
-use crate::service::{AcquireAttributes, LockMode, Refusal, RequestHandler as _, SessionTerms};
-use crate::types::{LockName, Record, Token};
+use crate::service::{
+    AcquireAttributes, LockMode, Record, Refusal, RequestHandler as _, SessionTerms,
+};
+use crate::types::{LockName, Token};
 
 /// Sending on it keeps a new session open. Dropping it closes the session.
 type Keep = oneshot::Sender<()>;

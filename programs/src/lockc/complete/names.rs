@@ -9,9 +9,9 @@ use super::word_kind::Candidate;
 use crate::cluster::Cluster;
 use crate::escape::escaped;
 use crate::lockc::members::for_leader;
-use crate::records::split;
 use lockservice::clerk::ClerkBuilder;
 use lockservice::inspect::LockInfo;
+use lockservice::internals::record::split;
 
 /// The most names that are offered: more than a person reads.
 const MAX_NAMES: usize = 1_000;

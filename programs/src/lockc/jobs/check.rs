@@ -8,9 +8,9 @@ use crate::escape::escaped;
 use crate::exit::{Exit, complain};
 use crate::lockc::successes::{ended_successes, retained_successes, when_and_by};
 use crate::lockc::{exit_after, print};
-use crate::records::{Success, prefix_of};
+use crate::records::Success;
 use lockservice::clerk::{Clerk, InspectError};
-use lockservice::internals::types::Lifetime;
+use lockservice::internals::record::{prefix_of, prefixes_of};
 use lockservice::types::UnixTime;
 
 /// An exit code, and what to say after the name of the job.
@@ -93,7 +93,8 @@ async fn successes(
 
 /// Errors if the access policy hides both kinds of record, which a listing omits in silence.
 async fn check_right(clerk: &Clerk, job: &str) -> Result<(), InspectError> {
-    let show = async |infix| clerk.show(&format!("{job}{infix}")).await.map(drop);
-    let (keys, periods) = tokio::join!(show(Lifetime::KEY_INFIX), show(Lifetime::PERIOD_INFIX));
+    let show = async |prefix: String| clerk.show(&prefix).await.map(drop);
+    let [keys, periods] = prefixes_of(job).map(show);
+    let (keys, periods) = tokio::join!(keys, periods);
     keys.or(periods)
 }

@@ -9,8 +9,8 @@ use super::options::CheckOptions;
 use crate::lockc::once_per::{OccurrenceError, OncePer};
 use crate::lockc::schedule::{Period, Schedule};
 use crate::lockc::zone;
-use crate::records::KeyOrPeriod;
 use lockservice::internals::clerk::{Occasion, Remember};
+use lockservice::internals::record::KeyOrPeriod;
 use lockservice::types::UnixTime;
 
 /// The last run whose grace has ended.

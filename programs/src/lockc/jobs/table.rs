@@ -4,10 +4,10 @@ use std::time::SystemTime;
 
 use crate::escape::escaped;
 use crate::phrases::{HolderName, roughly};
-use crate::records::KeyOrPeriod;
 use crate::view::jobs::Job;
 use crate::view::table::{Column, table};
 use lockservice::inspect::QueueEntryInfo;
+use lockservice::internals::record::KeyOrPeriod;
 use lockservice::types::UnixTime;
 
 /// Returns a table with a row for each job, for a terminal with `width` columns.

@@ -8,12 +8,13 @@ use super::view::is_forever;
 use crate::escape::escaped;
 use crate::lockc::successes::{ended_successes, retained_successes, when_and_by};
 use crate::phrases::{roughly, stamp};
-use crate::records::{Success, prefix_of};
+use crate::records::Success;
 use crate::view::history::HistoryView;
 use crate::view::locks::WhyView;
 use crate::view::table::{Column, table};
 use lockservice::clerk::{Clerk, InspectError};
 use lockservice::inspect::{EndedGrant, History, WaitGraph};
+use lockservice::internals::record::prefix_of;
 
 /// How many grants `lockc why` shows.
 const LAST_GRANTS: usize = 5;

@@ -9,9 +9,9 @@ use std::str::FromStr;
 use super::options::{self, OptionError, Options, SHARED, VALUE, WEIGHT};
 use crate::lockc::locks::{Reason, ReasonError};
 use crate::lockc::{broken, change};
-use crate::records;
 use crate::text::abridged;
 use crate::view::locks::prefix;
+use lockservice::internals::record;
 use lockservice::internals::service::Verb;
 use lockservice::types::{LockName, LockValue, NameError, Token};
 
@@ -168,7 +168,7 @@ fn breaking(rest: &str) -> Result<ShellCommand, ShellCommandError> {
     let name = LockName::new(name)?;
     let (token, reason) = match split(rest) {
         ("--record", rest) => split(rest),
-        _ if records::split(&name).is_some() => return Err(ShellCommandError::Record),
+        _ if record::split(&name).is_some() => return Err(ShellCommandError::Record),
         words => words,
     };
     let token = token.parse().map_err(|_| ShellCommandError::Token {

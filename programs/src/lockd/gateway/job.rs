@@ -8,7 +8,7 @@ use super::parameters::{Parameters, invalid};
 use crate::jobs::{self, PeriodError};
 use lockservice::clerk::OnceError;
 use lockservice::internals::clerk::{Occasion, Remember};
-use lockservice::internals::types::Record;
+use lockservice::internals::record::Record;
 use lockservice::types::LockName;
 
 const NO_REMEMBER: &str = "`once` requires `remember`: add `remember=forever` to never run the job \

@@ -12,7 +12,7 @@ use crate::clerk::call::driven::expect_runtime;
 use crate::clerk::error::{LossReason, OnceError, ReleaseError};
 use crate::clerk::hold::guard::LockGuard;
 use crate::clerk::hold::with_lock::{Guards as _, run};
-use crate::types::Record;
+use crate::service::Record;
 
 /// Whether a job has to run.
 #[derive(Debug)]

@@ -1,9 +1,10 @@
-//! The name of the record of a success, and how long it is kept.
+//! Which record a request for a job means, and how long that is kept.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::clerk::error::OnceError;
-use crate::types::{Lifetime, LockName, Record};
+use crate::service::record::{KeyOrPeriod, Record};
+use crate::types::{Lifetime, LockName};
 
 /// A record outlasts its period by one more period, and at least by this: the clocks of the
 /// candidates may differ by as much.
@@ -45,21 +46,24 @@ impl Occasion {
         remember: Remember,
         now: SystemTime,
     ) -> Result<Record, OnceError> {
-        let job = job.as_str();
-        let (name, period) = match *self {
+        let (which, period) = match *self {
             Self::Key(ref key) if key.is_empty() => return Err(OnceError::EmptyKey),
-            Self::Key(ref key) => (format!("{job}{}{key}", Lifetime::KEY_INFIX), None),
+            Self::Key(ref key) => (KeyOrPeriod::Key { key: key.clone() }, None),
             Self::Period(length) => {
                 if length.is_zero() || length.subsec_nanos() != 0 || length > LONGEST_PERIOD {
                     return Err(OnceError::InvalidPeriod(length));
                 }
                 let now = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-                let seconds = length.as_secs();
-                let start = now - now % seconds;
-                let name = format!("{job}{}{seconds}s/{start}", Lifetime::PERIOD_INFIX);
-                (name, Some(start))
+                let period_seconds = length.as_secs();
+                let period = now - now % period_seconds;
+                let which = KeyOrPeriod::Period {
+                    period,
+                    period_seconds,
+                };
+                (which, Some(period))
             }
         };
+        let name = which.name(job.as_str());
         let bytes = name.len();
         Ok(Record {
             name: LockName::new(name).map_err(|_| OnceError::TooLong { bytes })?,
