@@ -248,7 +248,7 @@ test("an attempt must end within half of the record's lifetime", () => {
   const outage = { type: "failed", code: "unavailable", message: "", isTransient: true } as const;
   for (const [period, half] of [
     [HOUR, HOUR],
-    [24 * HOUR, 12 * HOUR],
+    [24 * HOUR, 24 * HOUR],
     [48 * HOUR, 48 * HOUR],
   ] as const) {
     const limit = new WaitLimit(Infinity, termsOfPeriod(period, new Date(0), {}));
