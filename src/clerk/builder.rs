@@ -1,5 +1,6 @@
 //! Creates a clerk.
 
+use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,7 +70,7 @@ impl Clerk {
 }
 
 /// Builds a [`Clerk`].
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 #[must_use = "nothing happens before `connect` or `connect_lazily`"]
 pub struct ClerkBuilder {
     servers: Servers,
@@ -83,6 +84,16 @@ pub struct ClerkBuilder {
     purpose: Purpose,
     #[cfg(feature = "_tls")]
     tls: Option<Tls>,
+}
+
+impl fmt::Debug for ClerkBuilder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClerkBuilder")
+            .field("servers", &self.servers)
+            .field("name", &self.name)
+            .field("lease", &self.lease)
+            .finish_non_exhaustive()
+    }
 }
 
 impl ClerkBuilder {

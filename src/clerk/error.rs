@@ -111,6 +111,19 @@ impl Error {
         }
     }
 
+    /// Whether the servers were down or busy, so that the same request may succeed later; see
+    /// [`AcquireError::is_outage`]. It is false if work under a lock was begun. Before you repeat a
+    /// `lock` or an `unlock`, check [`may_have_happened`](Self::may_have_happened).
+    #[must_use]
+    pub fn is_outage(&self) -> bool {
+        match self {
+            Self::Acquire(error) => error.is_outage(),
+            Self::WithLock(error) => error.is_outage(),
+            Self::Once(error) => error.is_outage(),
+            other => other.unavailable().is_some_and(Unavailable::is_outage),
+        }
+    }
+
     /// Why the servers did not answer, or could not take the request, if that is the error.
     #[must_use]
     pub const fn unavailable(&self) -> Option<&Unavailable> {

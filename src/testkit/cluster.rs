@@ -8,6 +8,7 @@ mod faults;
 mod hosting;
 mod options;
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use super::node::Node;
 use super::wait::{Wait, expect_running_clock};
 use super::{History, Proxy, final_state};
 use crate::administration;
-use crate::clerk::{Clerk, ServerReport, is_whole, status};
+use crate::clerk::{ServerReport, is_whole, status};
 use crate::service::RoleName;
 use crate::transport::{Network, Servers};
 use crate::types::ServerId;
@@ -50,13 +51,20 @@ const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 /// # Ok(())
 /// # }
 /// ```
-#[derive(Debug)]
 #[must_use = "the servers are killed once this is dropped"]
 pub struct Cluster {
     servers: Servers,
     nodes: Vec<Node>,
     options: ClusterOptions,
     hosting: Hosting,
+}
+
+impl fmt::Debug for Cluster {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Cluster")
+            .field("servers", &self.servers)
+            .finish_non_exhaustive()
+    }
 }
 
 impl Cluster {
@@ -130,22 +138,6 @@ impl Cluster {
         if !self.options.is_in_memory {
             expect_running_clock();
         }
-    }
-
-    /// A new client of the cluster.
-    ///
-    /// # Panics
-    ///
-    /// If no server accepts it in time.
-    ///
-    /// # Cancel safety
-    ///
-    /// Safe.
-    pub async fn clerk(&self) -> Clerk {
-        self.expect_fitting_clock();
-        let builder = Clerk::builder(self.servers.clone()).network(self.network());
-        let clerk = builder.connect().await;
-        clerk.expect("a server of the cluster answers")
     }
 
     /// Asks each server for its status.

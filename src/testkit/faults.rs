@@ -1,5 +1,6 @@
 //! The faults that a pair and a cluster have in common.
 
+use crate::clerk::{Clerk, ClerkBuilder};
 use crate::transport::Servers;
 use crate::types::ServerId;
 
@@ -18,6 +19,24 @@ use crate::types::ServerId;
 pub trait Faults {
     /// The list of servers for clients.
     fn servers(&self) -> &Servers;
+
+    /// Returns a builder for a client of these servers.
+    ///
+    /// The default implementation uses real sockets. A type that wraps a pair or a cluster must
+    /// forward the call, or it reaches no server in memory.
+    fn builder(&self) -> ClerkBuilder {
+        Clerk::builder(self.servers().clone())
+    }
+
+    /// Connects a new client, by [`Self::builder`].
+    ///
+    /// # Panics
+    ///
+    /// If no server accepts it in time.
+    fn clerk(&self) -> impl Future<Output = Clerk> + Send {
+        let builder = self.builder();
+        async { builder.connect().await.expect("a server answers") }
+    }
 
     /// Waits until a server is the primary or leader, and returns it. An unplugged server does not
     /// count.
@@ -108,6 +127,25 @@ macro_rules! impl_faults {
                 self.nodes[server.index()].$of_front();
             })*
 
+            /// See [`Faults::builder`].
+            pub fn builder(&self) -> crate::clerk::ClerkBuilder {
+                crate::Clerk::builder(self.servers.clone()).network(self.network())
+            }
+
+            /// See [`Faults::clerk`].
+            ///
+            /// # Panics
+            ///
+            /// If no server accepts it in time.
+            ///
+            /// # Cancel safety
+            ///
+            /// Safe.
+            pub async fn clerk(&self) -> crate::Clerk {
+                self.expect_fitting_clock();
+                self.builder().connect().await.expect("a server answers")
+            }
+
             /// See [`Faults::unplug`].
             pub fn unplug(&self, server: ServerId) {
                 $(self.options.$check_unplug();)?
@@ -150,6 +188,8 @@ macro_rules! impl_faults {
             $(fn $of_front(&self, server: ServerId) { self.$of_front(server) })*
             fn unplug(&self, server: ServerId) { self.unplug(server) }
             fn plug(&self, server: ServerId) { self.plug(server) }
+            fn builder(&self) -> crate::clerk::ClerkBuilder { self.builder() }
+            async fn clerk(&self) -> crate::Clerk { self.clerk().await }
             fn run(&mut self, server: ServerId) { self.run(server) }
             fn restart(&mut self, server: ServerId) { self.restart(server) }
             async fn terminate(&mut self, server: ServerId) { self.terminate(server).await }

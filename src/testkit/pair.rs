@@ -16,6 +16,7 @@ mod router;
 #[cfg(test)]
 mod tests;
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,7 +29,6 @@ use super::node::Node;
 use super::proxy::KitNetwork;
 use super::seed::seed_thread;
 use super::wait::expect_running_clock;
-use crate::clerk::Clerk;
 use crate::transport::{Addr, Network, Servers, SystemNetwork};
 use crate::types::ServerId;
 
@@ -54,7 +54,6 @@ pub(super) const SOON: Duration = Duration::from_secs(30);
 /// # Ok(())
 /// # }
 /// ```
-#[derive(Debug)]
 #[must_use = "the servers are killed once this is dropped"]
 pub struct Pair {
     options: PairOptions,
@@ -64,6 +63,14 @@ pub struct Pair {
     /// In the order of the servers.
     nodes: Vec<Node>,
     directory: TempDir,
+}
+
+impl fmt::Debug for Pair {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Pair")
+            .field("servers", &self.servers)
+            .finish_non_exhaustive()
+    }
 }
 
 impl Pair {
@@ -135,24 +142,6 @@ impl Pair {
         if !self.options.is_in_memory() {
             expect_running_clock();
         }
-    }
-
-    /// Connects a new client to the pair.
-    ///
-    /// # Panics
-    ///
-    /// If no server accepts it in time.
-    ///
-    /// # Cancel safety
-    ///
-    /// Safe.
-    pub async fn clerk(&self) -> Clerk {
-        self.expect_fitting_clock();
-        Clerk::builder(self.servers.clone())
-            .network(self.network())
-            .connect()
-            .await
-            .expect("a server of the pair answers")
     }
 
     /// The proxy between clients and a server.

@@ -17,6 +17,7 @@ mod wire;
 #[cfg(test)]
 mod tests;
 
+use std::fmt;
 use std::io;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
@@ -105,11 +106,18 @@ pub struct Flow {
 /// # })?;
 /// # Ok::<(), std::io::Error>(())
 /// ```
-#[derive(Debug)]
 pub struct Proxy {
     listen: Reserved,
     carrier: Carrier,
     traffic: Arc<Mutex<Traffic>>,
+}
+
+impl fmt::Debug for Proxy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Proxy")
+            .field("addr", self.addr())
+            .finish_non_exhaustive()
+    }
 }
 
 /// What executes the controls of a proxy.

@@ -1,5 +1,6 @@
 //! Partitions one client from the servers, while all other clients continue.
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,11 +30,18 @@ use crate::transport::{Network, Servers, SystemNetwork};
 /// # Ok(())
 /// # }
 /// ```
-#[derive(Debug)]
 #[must_use = "its clerks reach no server once this is dropped"]
 pub struct Uplink {
     proxies: Vec<Proxy>,
     addresses: Servers,
+}
+
+impl fmt::Debug for Uplink {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Uplink")
+            .field("servers", &self.addresses)
+            .finish_non_exhaustive()
+    }
 }
 
 impl Uplink {

@@ -1,6 +1,7 @@
 //! A network inside one process.
 
 use std::collections::HashMap;
+use std::fmt;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, ready};
@@ -23,9 +24,15 @@ const BACKLOG: usize = 1024;
 ///
 /// It behaves like TCP: a connection to a name without a listener is refused, and the bytes that a
 /// dropped end has written can still be read.
-#[derive(Debug, Clone, Default)]
+#[derive(Clone, Default)]
 pub struct MemoryNetwork {
     listeners: Arc<Mutex<HashMap<String, mpsc::Sender<DuplexStream>>>>,
+}
+
+impl fmt::Debug for MemoryNetwork {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MemoryNetwork").finish_non_exhaustive()
+    }
 }
 
 impl MemoryNetwork {

@@ -231,9 +231,9 @@ mod manual {
         }
     }
 
-    fn is_leader(role: &Role) -> bool {
-        let watcher = role.borrow();
-        matches!(&*watcher, Some(it) if it.state() != GuardState::Lost)
+    fn term(role: &Role) -> Option<Token> {
+        let watcher = role.borrow().clone()?;
+        (watcher.state() != GuardState::Lost).then(|| watcher.token())
     }
 
     thread_local! {
@@ -383,10 +383,12 @@ mod manual {
             let (role, stop) = (Role::default(), CancellationToken::new());
             let task = tokio::spawn(candidate(clerk.clone(), role.clone(), stop.clone()));
             sleep(TIMEOUT).await;
-            assert!(!is_leader(&role), "a standby");
+            assert_eq!(term(&role), None, "a standby");
             drop(earlier);
             role.subscribe().changed().await.expect("it is elected");
-            assert!(is_leader(&role));
+            let shown = rival.show("db/leader").await.expect("answered");
+            let token = shown.holders().find_map(|it| it.token);
+            assert!(token.is_some() && term(&role) == token);
 
             PANICS.set(end == "panic");
             match end {
@@ -397,7 +399,7 @@ mod manual {
                 _ => {}
             }
             let _next = rival.acquire("db/leader").await.expect("its turn");
-            assert!(!is_leader(&role), "{end}");
+            assert_eq!(term(&role), None, "{end}");
             task.abort();
         }
     }
@@ -405,7 +407,7 @@ mod manual {
     #[test]
     fn the_candidate_is_that_of_the_page() {
         let page = include_str!("../../docs/elections.md");
-        for function in ["async fn candidate", "fn is_leader"] {
+        for function in ["async fn candidate", "fn term"] {
             let (_, rest) = page.split_once(function).expect("the recipe");
             let (recipe, _) = rest.split_once("\n}\n").expect("its end");
             assert!(include_str!("leader_example.rs").contains(&recipe.replace('\n', "\n    ")));

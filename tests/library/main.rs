@@ -7,6 +7,7 @@ mod alone;
 mod at_most;
 mod balancer;
 mod blocking;
+mod debug;
 mod demand;
 mod drain;
 mod fence;

@@ -231,3 +231,26 @@ async fn with_guard_stops_work_whose_lock_is_lost() {
         Err::<(), _>(WithLockError::Lost(LossReason::Broken))
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_try_takes_only_a_lock_that_no_task_and_no_other_client_has() {
+    let (_server, mutex, other) = start().await;
+    let tried = async || mutex.try_lock().await.expect("answered").acquired();
+    let held = other.acquire("x").await.expect("granted");
+    assert!(tried().await.is_none());
+    held.release().await.expect("held");
+    {
+        let mut cancelled = pin!(mutex.try_lock());
+        assert!(poll!(&mut cancelled).is_pending());
+    }
+
+    let guard = tried().await.expect("it is free");
+    let token = guard.token();
+    assert!(tried().await.is_none());
+    assert!(!other.try_acquire("x").await.expect("answered").is_acquired());
+    let guard = next(&mutex, guard).await;
+    assert_eq!(guard.token(), token);
+    drop(guard);
+    assert!(tried().await.is_some_and(|it| it.token() > token));
+    assert!(is_free(&other).await);
+}

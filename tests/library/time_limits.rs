@@ -223,3 +223,43 @@ async fn a_wait_that_has_run_out_is_a_timeout_in_every_error_but_an_outage_is_no
     pair.terminate_both().await;
     assert_eq!(are_timeouts().await, [false; 3]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_limit_below_a_round_trip_names_the_one_that_takes_a_free_lock() {
+    let server = Alone::start().await;
+    let (uplink, clerk) = server.distant_clerk(ROUND_TRIP).await;
+    let short = ROUND_TRIP / 4;
+    let request = clerk.request("x").queue_timeout(short);
+    let error = request.clone().timeout(short).acquire().await.unwrap_err();
+    assert!(error.to_string().contains("`queue_timeout`"), "{error}");
+    let all = clerk.request_all(["y", "z"]).queue_timeout(short);
+    let _held = (
+        request.clone().acquire().await.unwrap(),
+        all.acquire().await.unwrap(),
+    );
+    let error = Error::from(request.acquire().await.unwrap_err());
+    assert!(error.is_timeout() && !error.is_outage(), "{error}");
+
+    uplink.delay(Duration::from_secs(4));
+    let request = clerk.request("free").timeout(Duration::from_secs(1));
+    let error = Error::from(request.acquire().await.unwrap_err());
+    let blames_caller = ["queue_timeout", "clock"].map(|it| error.to_string().contains(it));
+    assert!(error.is_outage() && blames_caller == [false; 2], "{error}");
+}
+
+#[tokio::test]
+async fn an_error_names_a_paused_clock_if_the_servers_run_in_real_time() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let servers = lockservice::Servers::of([silent.local_addr().unwrap().to_string()]).unwrap();
+    let builder = Clerk::builder(servers);
+    let error = builder
+        .clone()
+        .timeout(ROUND_TRIP)
+        .connect()
+        .await
+        .unwrap_err();
+    assert!(!error.to_string().contains("clock"), "{error}");
+    tokio::time::pause();
+    let error = builder.connect().await.unwrap_err();
+    assert!(error.to_string().contains("has paused it"), "{error}");
+}

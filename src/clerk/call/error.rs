@@ -94,7 +94,7 @@ impl ServerList {
                 ServerAttempts::none(id, server.addr.clone(), Some(AttemptError::NoAnswer))
             });
         AskError::Unanswered(FailedAttempts {
-            report: AttemptReport::new(reports),
+            report: AttemptReport::new(reports).on(&*self.dialer.network),
             may_have_happened: false,
         })
     }

@@ -70,6 +70,18 @@ where
     ///
     /// Safe; but the request may be executed, or may have been.
     pub(in crate::clerk) fn send(self) -> impl Future<Output = Outcome<E>> {
+        self.send_and(|_| {})
+    }
+
+    /// Like [`send`](Self::send), and shows the outcome to `note`, even if nobody polls the call.
+    ///
+    /// # Cancel safety
+    ///
+    /// As for `send`.
+    pub(in crate::clerk) fn send_and(
+        self,
+        note: impl FnOnce(&Outcome<E>) + Send + 'static,
+    ) -> impl Future<Output = Outcome<E>> {
         let servers = self.permit.servers();
         let TimeLimit { now, deadline, .. } = self.limit;
         let late = RetryPolicy::call(servers.hedge_delay, deadline).first_attempt_late(now);
@@ -79,7 +91,7 @@ where
             .route()
             .filter(|_| late.min(deadline) > now + DRIVE_AFTER);
         let queued = route.and_then(|route| Some((route.live.enqueue(&self.request)?, route)));
-        Driven::unboxed(Sent(match queued {
+        let sent = Sent(match queued {
             Some((reply, route)) => Stage::Queued {
                 call: self,
                 route,
@@ -87,7 +99,8 @@ where
                 was_polled: false,
             },
             None => Stage::Slow(started(self.slow(None))),
-        }))
+        });
+        Driven::unboxed(sent.inspect(note))
     }
 
     /// Moves the call to the slow path, with the `first` attempt if the fast path has sent one.

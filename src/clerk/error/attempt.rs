@@ -8,7 +8,7 @@ use super::Unavailable;
 use super::mixed::MixedClusters;
 use crate::rpc::{DialError, Rejection};
 use crate::service::{Denial, Refusal, Resource};
-use crate::transport::Addr;
+use crate::transport::{Addr, Network};
 use crate::types::ServerId;
 
 /// How long a clerk that has never been connected tries servers that all refuse its TLS. 2 s: the
@@ -123,7 +123,28 @@ impl AttemptError {
 
 /// The attempts of a request at each server. Shown as one line of text.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AttemptReport(Box<[ServerAttempts]>);
+pub struct AttemptReport(Box<Report>);
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Report {
+    servers: Box<[ServerAttempts]>,
+    suspect: Option<Suspect>,
+}
+
+/// What the caller may have done, so that no server could answer in time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+enum Suspect {
+    #[error(
+        "Tokio's clock is ahead of the real one, so a test has paused it: use servers in memory, \
+         or do not pause the clock"
+    )]
+    PausedClock,
+    #[error(
+        "`timeout` includes the round trip to the servers, and `queue_timeout` limits only the \
+         wait for other holders"
+    )]
+    ShortLimit,
+}
 
 /// The attempts of a request at one server.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -161,7 +182,7 @@ impl AttemptReport {
     /// Whether every server was reached, and none agreed on TLS and the protocol.
     pub(in crate::clerk) fn is_rejected_by_all(&self) -> bool {
         use DialError::{NotALockServer, Rejected, Tls};
-        self.0.iter().all(|server| match &server.last {
+        self.servers().iter().all(|server| match &server.last {
             Some(AttemptError::Dial(error)) => matches!(
                 **error,
                 Tls(_)
@@ -175,7 +196,9 @@ impl AttemptReport {
     /// Whether the last attempt at every server ended in a disagreement on TLS.
     pub(super) fn is_tls_refusal(&self) -> bool {
         let is_refused = |it: &ServerAttempts| it.last.as_ref().map(AttemptError::is_tls_refusal);
-        self.0.iter().all(|server| is_refused(server) == Some(true))
+        self.servers()
+            .iter()
+            .all(|server| is_refused(server) == Some(true))
     }
 
     /// The error with which a clerk that has never been connected gives up `after` so long, if TLS
@@ -192,23 +215,45 @@ impl AttemptReport {
     }
 
     pub(in crate::clerk) fn new(servers: impl Iterator<Item = ServerAttempts>) -> Self {
-        Self(servers.collect())
+        Self(Box::new(Report {
+            servers: servers.collect(),
+            suspect: None,
+        }))
+    }
+
+    /// Names a paused clock, if there is one and `network` runs in real time.
+    pub(in crate::clerk) fn on(mut self, network: &dyn Network) -> Self {
+        // A clock that runs is read first, so it is never ahead.
+        let is_ahead = tokio::time::Instant::now().into_std() > std::time::Instant::now();
+        if is_ahead && network.is_reached_from_any_runtime() {
+            self.0.suspect = Some(Suspect::PausedClock);
+        }
+        self
+    }
+
+    /// Names the request's time limit, if a server may have been about to answer.
+    pub(in crate::clerk) fn suspect_short_limit(&mut self) {
+        use AttemptError::{NoAnswer, NoConnection};
+        let is_awaited = |it: &ServerAttempts| matches!(it.last, Some(NoAnswer | NoConnection));
+        if self.servers().iter().any(is_awaited) {
+            self.0.suspect.get_or_insert(Suspect::ShortLimit);
+        }
     }
 
     /// The attempts at each server, in the order of the list, followed by discovered servers.
     #[must_use]
     pub const fn servers(&self) -> &[ServerAttempts] {
-        &self.0
+        &self.0.servers
     }
 }
 
 impl fmt::Display for AttemptReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, server) in self.0.iter().enumerate() {
+        for (index, server) in self.servers().iter().enumerate() {
             let separator = if index == 0 { "" } else { "; " };
             write!(f, "{separator}{server}")?;
         }
-        Ok(())
+        self.0.suspect.map_or(Ok(()), |it| write!(f, "; {it}"))
     }
 }
 

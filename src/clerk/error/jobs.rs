@@ -66,6 +66,12 @@ impl OnceError {
         matches!(self, Self::Acquire(error) if error.is_timeout())
     }
 
+    /// Whether an outage has kept the job from beginning; see [`AcquireError::is_outage`].
+    #[must_use]
+    pub fn is_outage(&self) -> bool {
+        matches!(self, Self::Acquire(error) if error.is_outage())
+    }
+
     /// Whether the job was begun.
     #[must_use]
     pub const fn was_begun(&self) -> bool {

@@ -122,6 +122,17 @@ impl AcquireError {
     pub const fn is_timeout(&self) -> bool {
         matches!(self, Self::TimedOut { .. })
     }
+
+    /// Whether the servers were down or busy, or have lost the request, so that it may succeed if
+    /// it is made again. That is false for a [timeout](Self::is_timeout), for a refusal, and for an
+    /// invalid request.
+    #[must_use]
+    pub fn is_outage(&self) -> bool {
+        match self {
+            Self::Unavailable(reason) => reason.is_outage(),
+            other => matches!(other, Self::SessionLost | Self::Diverged),
+        }
+    }
 }
 
 impl From<LossReason> for AcquireError {
@@ -213,6 +224,12 @@ impl WithLockError {
     #[must_use]
     pub const fn is_timeout(&self) -> bool {
         matches!(self, Self::Acquire(error) if error.is_timeout())
+    }
+
+    /// Whether an outage has kept the work from beginning; see [`AcquireError::is_outage`].
+    #[must_use]
+    pub fn is_outage(&self) -> bool {
+        matches!(self, Self::Acquire(error) if error.is_outage())
     }
 
     /// Whether the work was begun.

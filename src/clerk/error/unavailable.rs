@@ -69,8 +69,8 @@ impl Unavailable {
         matches!(self, Self::Unanswered { attempts, .. } if attempts.is_tls_refusal())
     }
 
-    /// Whether the servers are down or busy, rather than rejecting this client or its request.
-    #[doc(hidden)]
+    /// Whether the servers are down or busy, rather than rejecting this client or its request. The
+    /// same request may then succeed later, without any change.
     #[must_use]
     pub fn is_outage(&self) -> bool {
         match self {

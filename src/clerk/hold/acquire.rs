@@ -29,6 +29,9 @@ use crate::types::{Lease, LockName, LockValue, Token, ValueError};
 /// to a distant server, and within the 3 s by which the contract lets a request be late.
 const TRY_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A shorter time limit may have ended before a healthy server could answer.
+const LONGEST_ROUND_TRIP: Duration = Duration::from_secs(1);
+
 type Grant = (PendingAcquisition, Token);
 
 /// The outcome of one request.
@@ -254,7 +257,11 @@ impl TimedRequest {
                 Some(session) => session,
                 None => request.session(&name, &mut limit).await?,
             };
-            request.round(session, &name, waits, turn, limit).await
+            let round = request.round(session, &name, waits, turn, limit).await;
+            if let Ok(Round::Granted((pending, _))) = &round {
+                pending.offer();
+            }
+            round
         });
         match round.await? {
             // The caller may not have polled for longer than a lease, so the grant may be lost.
@@ -403,23 +410,26 @@ impl TimedRequest {
             .filter(|it| lacks_reply && self.limits_reply && Instant::now() >= it.deadline)
     }
 
-    /// Replaces an `error` that blames the servers for time that was spent in the clerk's queue.
-    pub(super) fn true_cause(&self, error: AcquireError) -> AcquireError {
+    /// Replaces an `error` that blames the servers for time that was spent in the clerk's queue,
+    /// and says if the limit may be too short.
+    pub(super) fn true_cause(&self, mut error: AcquireError) -> AcquireError {
         let ended = self.ended_limit(&error);
+        if let AcquireError::Unavailable(Unavailable::Unanswered { attempts, .. }) = &mut error
+            && ended.is_some_and(|limit| limit.after < LONGEST_ROUND_TRIP)
+        {
+            attempts.suspect_short_limit();
+        }
         let backlog = ended.and_then(|limit| self.clerk.backlog(limit.after));
         backlog.map_or(error, AcquireError::from)
     }
 
     pub(super) fn timed_out(&self, name: &LockName) -> AcquireError {
         let waited = self.limit.filter(|_| !self.is_try);
+        let (shared, weight) = (&self.clerk.shared, self.attributes.weight.get());
         AcquireError::TimedOut {
             name: name.clone(),
             after: waited.map_or(Duration::ZERO, |limit| limit.after),
-            is_own: self
-                .clerk
-                .shared
-                .own
-                .exclude(name, self.mode, self.attributes.weight.get()),
+            is_own: shared.own.exclude(name, self.mode, weight) || shared.untaken.holds(name),
         }
     }
 

@@ -4,6 +4,7 @@
 //! deadlock between two requests with locks in common.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt as _};
@@ -76,12 +77,22 @@ impl Clerk {
 /// A repeated name counts once. The locks are acquired one after another in the order of their
 /// names, not in the order given, so two callers never wait for each other. Locks that are acquired
 /// stay held while the request waits for the others.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 #[must_use = "nothing happens before `acquire` or `try_acquire`"]
 pub struct AllRequest {
     pub(super) clerk: Clerk,
     names: Result<BTreeSet<LockName>, NameError>,
     terms: AcquireTerms,
+}
+
+impl fmt::Debug for AllRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("AllRequest")
+            .field("locks", &self.names.as_ref().map(BTreeSet::len))
+            .field("first", &self.names.iter().flatten().next())
+            .field("timeout", &self.terms.timeout)
+            .finish_non_exhaustive()
+    }
 }
 
 impl AllRequest {
@@ -104,6 +115,15 @@ impl AllRequest {
     /// [`ClerkBuilder::timeout`](crate::clerk::ClerkBuilder::timeout).
     pub const fn timeout(mut self, timeout: Duration) -> Self {
         self.terms.timeout = Some(timeout);
+        self.terms.limits_reply = true;
+        self
+    }
+
+    /// Limits only the wait for other holders. See
+    /// [`LockRequest::queue_timeout`](crate::clerk::LockRequest::queue_timeout).
+    pub const fn queue_timeout(mut self, timeout: Duration) -> Self {
+        self.terms.timeout = Some(timeout);
+        self.terms.limits_reply = false;
         self
     }
 

@@ -1,5 +1,6 @@
 //! The public ways to request an owned lock.
 
+use std::fmt;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
@@ -235,12 +236,22 @@ impl Clerk {
 }
 
 /// A request for an owned lock. [`Clerk::request`] creates it.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 #[must_use = "nothing happens before `acquire`, `try_acquire` or `campaign`"]
 pub struct LockRequest {
     pub(super) clerk: Clerk,
     pub(super) name: Result<LockName, NameError>,
     pub(super) terms: AcquireTerms,
+}
+
+impl fmt::Debug for LockRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LockRequest")
+            .field("name", &self.name)
+            .field("mode", &self.terms.mode)
+            .field("timeout", &self.terms.timeout)
+            .finish_non_exhaustive()
+    }
 }
 
 impl LockRequest {
@@ -288,13 +299,16 @@ impl LockRequest {
     /// Limits how long the request waits for the lock. Default: no limit.
     ///
     /// The time counts from the first poll. A limit of zero makes a try, which fails with
-    /// [`AcquireError::TimedOut`] if the lock is held, and gives the servers 2 s to answer.
+    /// [`AcquireError::TimedOut`] if the lock is held, and gives the servers 2 s to answer. Any
+    /// other limit includes their answer, so one below a round trip fails even for a free lock: see
+    /// [`queue_timeout`](Self::queue_timeout).
     ///
     /// The servers' answer to the request itself always takes at most
     /// [`ClerkBuilder::timeout`](crate::clerk::ClerkBuilder::timeout). A request that is cut off
     /// from the servers while it is in the queue still ends as [`AcquireError::TimedOut`].
     pub const fn timeout(mut self, timeout: Duration) -> Self {
         self.terms.timeout = Some(timeout);
+        self.terms.limits_reply = true;
         self
     }
 
@@ -332,11 +346,13 @@ impl LockRequest {
         self
     }
 
-    /// Limits only the wait in the queue: the servers have the clerk's whole timeout to reply.
-    #[doc(hidden)]
+    /// Limits only the wait for other holders, in place of [`timeout`](Self::timeout). The servers
+    /// have the clerk's whole timeout to reply, so a free lock is taken however short the limit is,
+    /// and the request can take longer than the limit.
     pub const fn queue_timeout(mut self, timeout: Duration) -> Self {
+        self.terms.timeout = Some(timeout);
         self.terms.limits_reply = false;
-        self.timeout(timeout)
+        self
     }
 
     /// Acquires the lock. Waits for its turn, first come, first served.

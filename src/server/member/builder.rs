@@ -1,5 +1,6 @@
 //! The builder of a member.
 
+use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,10 +37,19 @@ impl Server {
 }
 
 /// Configures a member of a cluster. See [`Server::member`].
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 #[must_use = "nothing happens before `bind`"]
 pub struct MemberBuilder {
     options: MemberOptions,
+}
+
+impl fmt::Debug for MemberBuilder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MemberBuilder")
+            .field("data_dir", &self.options.data_dir)
+            .field("listen", &self.options.listen)
+            .finish_non_exhaustive()
+    }
 }
 
 impl MemberBuilder {

@@ -27,5 +27,6 @@ mod recording;
 mod retained;
 mod session;
 mod tickets;
+mod untaken;
 mod values;
 mod vanish;

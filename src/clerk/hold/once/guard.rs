@@ -1,5 +1,6 @@
 //! The guard of a job that is due.
 
+use std::fmt;
 use std::ops::Deref;
 use std::pin::pin;
 
@@ -39,12 +40,20 @@ impl<G> Once<G> {
 ///
 /// Run the job by [`with_guard`](Self::with_guard), or call [`succeed`](Self::succeed) after it has
 /// succeeded. Dropping or releasing the guard records nothing, so the next candidate runs the job.
-#[derive(Debug)]
 #[must_use = "a guard that is dropped releases its lock, and records no success"]
 pub struct OnceGuard {
     pub(crate) lock: LockGuard,
     pub(super) clerk: Clerk,
     pub(super) record: Record,
+}
+
+impl fmt::Debug for OnceGuard {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("OnceGuard")
+            .field("lock", &self.lock)
+            .field("record", &self.record.name)
+            .finish_non_exhaustive()
+    }
 }
 
 impl OnceGuard {

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 
 use super::{AcquisitionTable, Acquisitions, Entry, Known};
 use crate::clerk::error::LossReason;
+use crate::clerk::untaken::Untaken;
 use crate::service::{Holding, HoldingState, Holdings, InView, Revision};
 use crate::types::{Seq, View};
 
@@ -117,7 +118,7 @@ impl AcquisitionTable {
         let entries = self.acquisitions.range_mut(from..);
         for (acquired, entry) in entries.take_while(|(it, _)| next.is_none_or(|next| **it < next)) {
             let found = unexpected.get(acquired).copied();
-            if entry.compare(found, reconciliation, pages) {
+            if entry.compare(found, reconciliation, pages, &self.untaken) {
                 unexpected.remove(acquired);
             }
         }
@@ -128,7 +129,13 @@ impl AcquisitionTable {
 impl Entry {
     /// Compares an acquisition with what the servers have of it, according to the current page of
     /// a reconciliation. Returns whether the acquisition expects it.
-    fn compare(&mut self, found: Option<HoldingState>, by: &Reconciliation, pages: u64) -> bool {
+    fn compare(
+        &mut self,
+        found: Option<HoldingState>,
+        by: &Reconciliation,
+        pages: u64,
+        untaken: &Untaken,
+    ) -> bool {
         if self.is_leaving {
             return true;
         }
@@ -156,7 +163,7 @@ impl Entry {
                 self.acquisition.lose(LossReason::Diverged);
             }
             (None | Some(Known::Queued), Some(HoldingState::Held { token, contended })) => {
-                return self.grant(token, contended, pages);
+                return self.grant(token, contended, pages, untaken);
             }
             (_, _) => {}
         }
