@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import contextvars
 import gc
 import math
 import pickle
@@ -113,6 +114,20 @@ def test_a_task_enters_the_rlock_that_it_was_created_in(client: Client, name: st
     earlier = asyncio.run(main())
     with client.rlock(name) as outer:
         assert asyncio.run(main()) == outer.token > earlier
+
+
+def test_the_rlock_of_a_task_that_has_ended_is_its_threads(client: Client, name: str) -> None:
+    lock = client.rlock(name)
+
+    async def enter() -> None:
+        assert contextvars.copy_context().run(lock.acquire)
+        assert lock.acquire(blocking=False)
+
+    asyncio.run(enter())
+    asyncio.run(enter())
+    for _ in range(4):
+        lock.release()
+    assert not client.lock(name).locked()
 
 
 def test_a_lost_rlock_is_not_entered_again(client: Client, servers: Servers, name: str) -> None:

@@ -247,7 +247,13 @@ async fn a_try_takes_only_a_lock_that_no_task_and_no_other_client_has() {
     let guard = tried().await.expect("it is free");
     let token = guard.token();
     assert!(tried().await.is_none());
-    assert!(!other.try_acquire("x").await.expect("answered").is_acquired());
+    assert!(
+        !other
+            .try_acquire("x")
+            .await
+            .expect("answered")
+            .is_acquired()
+    );
     let guard = next(&mutex, guard).await;
     assert_eq!(guard.token(), token);
     drop(guard);

@@ -17,7 +17,7 @@ from ._info import Entry, History, LockInfo, Ticket, history_of, lock_info, secr
 from ._interpreter import Attempt, calling_site
 from ._lock import BaseLock, LeavingBlock, is_collected_at_exit
 from ._settings import Duration, Terms, wait_limit
-from ._tasks import give_to_task, is_in_task, is_of_another_task
+from ._tasks import current_task, give_to_task, is_of_another_task
 from ._wait import block
 
 T = TypeVar("T")
@@ -153,13 +153,14 @@ class RLock(Lock):
     _is_reentrant = True
 
     def _acquire(self, limit: float | None, blocking: bool = True) -> Held:
-        if not is_in_task():
+        task = current_task()
+        if task is None:
             return super()._acquire(limit, blocking)
         held = self._reenter(self._owner())
         if held is None:
             held = super()._acquire(limit, blocking)
-            give_to_task(held)
-        elif is_of_another_task(held):
+            give_to_task(held, task)
+        elif is_of_another_task(held, task):
             raise (LockTimeout if limit == 0 else LockError)(
                 f"{self._name!r} is held by another asyncio task of this thread, and a blocking "
                 "client cannot wait for it: use the client of lockservice.asyncio"

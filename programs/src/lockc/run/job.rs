@@ -143,6 +143,8 @@ pub(super) struct Job {
     nested: Vec<(Group, usize)>,
     /// The sessions that the job is known to have started.
     sessions: Vec<UnixSession>,
+    /// The sessions that have no SIGTERM yet, each with the parent that may pass its own on.
+    unasked: Vec<(UnixSession, Pid)>,
     /// Whether the other groups were looked up at least once.
     has_searched: bool,
     /// The processes of the command's own group to which `lockc run` has sent SIGTERM.
@@ -159,6 +161,7 @@ impl Job {
             groups: vec![Members::of(origin.group)],
             nested: Vec::new(),
             sessions: Vec::new(),
+            unasked: Vec::new(),
             has_searched: false,
             asked: HashSet::new(),
             is_cut: false,
@@ -212,21 +215,51 @@ impl Job {
     }
 
     /// Asks the groups within `reach` to end. A nested `lockc run` asks its own command, which
-    /// might take a second SIGTERM as an order to skip its cleanup. Calls `tell` with the job's
-    /// sessions before the first signal.
+    /// might take a second SIGTERM as an order to skip its cleanup. So may the parent of a session,
+    /// as su(1) does: see [`ask_orphans`](Self::ask_orphans). Calls `tell` with the job's sessions
+    /// before the first signal.
     pub(super) fn terminate(&mut self, reach: Reach, tell: impl FnOnce(&[UnixSession])) {
         self.extend(reach);
         // The groups are looked up before any signal is sent, while the processes that created them
         // are still alive as their parents.
         self.find_groups();
         tell(&self.sessions);
+        let is_of_job = |pid: &Pid| {
+            let group = Process::read(*pid).and_then(|it| Group::from_raw(it.group));
+            group.is_some_and(|it| self.has(it))
+        };
+        let parent = |it: &UnixSession| Some((*it, it.parent().filter(is_of_job)?));
+        self.unasked = self.sessions.iter().filter_map(parent).collect();
+        let unasked = self.groups_of(&self.unasked);
         for group in self.groups.iter().map(Members::group) {
             if group == self.origin.group && !self.asked.is_empty() {
                 group.terminate_except(&self.asked);
-            } else if self.depth(group) == 0 {
+            } else if self.depth(group) == 0 && !unasked.contains(&group.leader().as_raw_pid()) {
                 group.terminate();
             }
         }
+    }
+
+    /// Asks the sessions to end whose parents have gone since [`terminate`](Self::terminate).
+    pub(super) fn ask_orphans(&mut self) {
+        let is_orphan = |(it, parent): &mut (UnixSession, Pid)| it.parent() != Some(*parent);
+        let orphans: Vec<_> = self.unasked.extract_if(.., is_orphan).collect();
+        let groups = self
+            .groups_of(&orphans)
+            .into_iter()
+            .flat_map(Group::from_raw);
+        for group in groups.filter(|it| self.has(*it) && self.depth(*it) == 0) {
+            group.terminate();
+        }
+    }
+
+    fn groups_of(&self, sessions: &[(UnixSession, Pid)]) -> HashSet<i32> {
+        if sessions.is_empty() {
+            return HashSet::new();
+        }
+        let is_member = |it: &Process| sessions.iter().any(|(of, _)| of.number() == it.session);
+        let members = self.list().filter(|(_, it)| is_member(it));
+        members.map(|(_, it)| it.group).collect()
     }
 
     /// Tells the job, once, that its lock ends. Unless that `is_announced`, no process is spared:
@@ -311,6 +344,13 @@ impl Job {
                 return groups;
             }
         }
+    }
+
+    /// Returns the job's sessions, without noting them.
+    pub(super) fn current_sessions(&mut self) -> Vec<UnixSession> {
+        let noted = self.sessions.clone();
+        self.search();
+        mem::replace(&mut self.sessions, noted)
     }
 
     fn groups_in(&self, table: &Table) -> BTreeMap<i32, usize> {

@@ -46,6 +46,7 @@ pub(super) fn stand() -> ExitCode {
     let mut others = SigSet::all();
     others.remove(KeySignal::SIGINT);
     let _ = others.thread_block();
+    platform::set_process_name(c"lock-sentinel");
     let _ = io::copy(&mut io::stdin(), &mut io::sink());
     ExitCode::SUCCESS
 }

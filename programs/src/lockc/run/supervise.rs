@@ -28,6 +28,7 @@ use super::sentinel::Sentinel;
 use super::signals::{Forwarded, suspend_job};
 use super::stragglers::{Stragglers, Terminated};
 use super::terminal::Terminal;
+use super::unix_session::UnixSession;
 use super::watchdog::{Moment, Report, Watchdog, WatchdogCommand};
 use crate::death::SignalDeath;
 use crate::exit::{Exit, complain};
@@ -107,6 +108,8 @@ pub(super) async fn supervise(
         terminal: Terminal::open(),
         sentinel: None,
         has_seen_ctrl_c: false,
+        has_forwarded_int: false,
+        suspects: Vec::new(),
         watchdog: Some(watchdog),
         reported_deadline: None,
         group,
@@ -160,8 +163,12 @@ struct Supervisor<'a> {
     is_job: bool,
     terminal: Option<Terminal>,
     sentinel: Option<Sentinel>,
-    /// Whether a sentinel has died of SIGINT.
+    /// Whether a sentinel has died of a SIGINT that this process has not sent.
     has_seen_ctrl_c: bool,
+    has_forwarded_int: bool,
+    /// The job's sessions at a signal that may only reload the command. Each ends if the command
+    /// is interrupted by that time.
+    suspects: Vec<(UnixSession, Instant)>,
     watchdog: Option<Watchdog>,
     /// Until when the lock is safe, as the watchdog was last told, and when it was told.
     reported_deadline: Option<(Instant, Instant)>,
@@ -438,7 +445,7 @@ impl Supervisor<'_> {
     }
 
     fn note_ctrl_c(&mut self) {
-        self.has_seen_ctrl_c = true;
+        self.has_seen_ctrl_c = !self.has_forwarded_int;
         self.interruptions.note(Signal::INT, Instant::now());
     }
 
@@ -458,10 +465,15 @@ impl Supervisor<'_> {
             .interruptions
             .verdict(has_failed, now, self.terms.grace);
         self.stopped_by = verdict.stopped_by;
+        // An interactive job may have gone on long after the key, and its caller then goes on too.
+        self.has_seen_ctrl_c &= verdict.was_asked;
         if self.kill_at.is_some() {
             return;
         }
         if verdict.was_asked || status.signaled() {
+            for &(session, _) in self.suspects.iter().filter(|(_, until)| now <= *until) {
+                self.job.note_session(session);
+            }
             self.job.extend(Reach::AllGroups);
             self.job.find_groups();
             self.tell_sessions();
@@ -517,10 +529,17 @@ impl Supervisor<'_> {
 
     fn forward_signal(&mut self, signal: Signal) {
         self.interruptions.note(signal, Instant::now());
-        if FATAL.contains(&signal) {
-            // The signal may end the processes by which the job's sessions are recognised.
+        self.has_forwarded_int |= signal == Signal::INT;
+        // The signal may end the processes by which the job's sessions are recognised.
+        if [Signal::TERM, Signal::INT].contains(&signal) {
             self.job.search();
             self.tell_sessions();
+        } else if FATAL.contains(&signal) {
+            let now = Instant::now();
+            self.suspects.retain(|(_, until)| now <= *until);
+            let found = self.job.current_sessions().into_iter();
+            self.suspects
+                .extend(found.map(|it| (it, now + self.terms.grace)));
         }
         if signal == Signal::TERM && !mem::replace(&mut self.has_forwarded_term, true) {
             return self.forward_first_term();

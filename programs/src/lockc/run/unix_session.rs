@@ -20,11 +20,20 @@ pub(super) struct UnixSession {
 impl UnixSession {
     /// Returns the sessions whose leader has a parent that `is_of_job`.
     pub(super) fn started_by(table: &Table, is_of_job: impl Fn(&Process) -> bool) -> Vec<Self> {
-        let supervisors = supervisors(table);
+        let mut supervisors = supervisors(table);
+        // A run that waits for its release has no watchdog any more.
+        supervisors.extend(
+            table
+                .iter()
+                .filter(|(_, it)| it.name == "lockc")
+                .map(|it| it.0),
+        );
         let is_parent =
             |pid| !supervisors.contains(&pid) && table.get(&pid).is_some_and(&is_of_job);
         let leaders = table.iter().filter(|(pid, process)| {
-            process.session == pid.as_raw_pid() && process.parent.is_some_and(is_parent)
+            process.session == pid.as_raw_pid()
+                && !process.is_zombie
+                && process.parent.is_some_and(is_parent)
         });
         let session = |(&leader, process): (&Pid, &Process)| Self {
             leader,
@@ -35,6 +44,12 @@ impl UnixSession {
 
     pub(super) const fn number(self) -> i32 {
         self.leader.as_raw_pid()
+    }
+
+    /// The parent of its leader, unless the leader has ended.
+    pub(super) fn parent(self) -> Option<Pid> {
+        let leader = Process::read(self.leader).filter(|it| !it.is_zombie)?;
+        leader.parent
     }
 
     /// Whether the session has ended, and another process has its number now.
@@ -63,6 +78,27 @@ mod tests {
     use rustix::process::getpid;
 
     use super::*;
+
+    #[test]
+    fn a_run_without_its_watchdog_is_no_parent_of_a_session() {
+        let sessions = |parent: &str| {
+            let process = |(pid, name, parent): (i32, &str, i32)| {
+                let process = Process {
+                    name: name.to_owned(),
+                    parent: Pid::from_raw(parent),
+                    group: pid,
+                    session: if parent == 1 { 1 } else { pid },
+                    started: 0,
+                    is_zombie: false,
+                    is_busy: false,
+                };
+                (Pid::from_raw(pid).expect("not zero"), process)
+            };
+            let table = Table::from([(10, parent, 1), (11, "daemon", 10)].map(process));
+            UnixSession::started_by(&table, |_| true).len()
+        };
+        assert_eq!(["sh", "lockc"].map(sessions), [1, 0]);
+    }
 
     #[test]
     #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]

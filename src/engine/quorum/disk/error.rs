@@ -111,7 +111,11 @@ impl DiskError {
                 "move it away if this server is new. The directory holds no member: if you \
                  expected one, correct its path"
             }
-            Self::Unfinished { .. } => "wait for `lockd restore`, or repeat it if it has stopped",
+            Self::Unfinished { .. } => {
+                "if the other servers have a cluster, even one that is down now, empty the \
+                 directory, and add this server to it. Otherwise wait for `lockd restore`, or \
+                 repeat it if it has stopped"
+            }
             Self::OtherOwner { .. } => {
                 "run the restore as the server's user, who must own that directory and its files"
             }

@@ -116,6 +116,7 @@ impl WatchdogLoop {
                 Next::End
             });
         };
+        job.ask_orphans();
         Ok(match self.countdown.due(now) {
             Due::Terminate => {
                 // The report precedes the signal, so that `lockc run` already knows the reason when

@@ -196,6 +196,29 @@ async fn ctrl_c_ends_the_script_around_a_job_that_it_has_stopped() {
 }
 
 #[tokio::test]
+async fn a_script_goes_on_after_a_job_that_was_stopped_by_kill_or_has_outlasted_ctrl_c() {
+    let fixture = Fixture::new().await;
+    for (trap, stop) in [("exit 0", "kill -INT $PPID;"), ("sleep 1; exit 0", "")] {
+        let script = format!(
+            "trap 'echo inter\"\"rupted' INT; {LOCKC} run --once key --remember 1h --grace 100ms \
+             x sh -c 'trap \"{trap}\" INT; echo ready; {} {stop} while :; do sleep 0.01; done'; \
+             echo code $?",
+            FIRST[1]
+        );
+        let mut shell = Shell::carries_out(&fixture, "bash", &script);
+        shell.does(FIRST[1]).await;
+        if stop.is_empty() {
+            shell.types(CTRL_C).await;
+        }
+        let rest = shell.ends().await;
+        assert!(
+            rest.contains("code 130") && !rest.contains("interrupted"),
+            "{rest}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn ctrl_z_suspends_a_command_and_it_goes_on_in_the_foreground() {
     let fixture = Fixture::new().await;
     let mut shell = Shell::start(&fixture).await;

@@ -204,6 +204,39 @@ async fn a_session_outlives_a_command_that_exits_by_itself_also_after_a_reload()
     run.kill_work().await;
 }
 
+/// The work prints a line for each SIGTERM.
+#[tokio::test]
+async fn a_session_gets_one_sigterm_whether_or_not_its_parent_passes_it_on() {
+    let fixture = Fixture::new().await;
+    let work = "sh -c 'trap \"echo term\" TERM; echo $$; while :; do sleep 1000 & wait; done'";
+    let passes_on = "trap 'sleep 0.3; kill $!; sleep 1000' TERM;";
+    let check = async |(name, trap)| {
+        let script = format!("{trap} setsid {work} & wait");
+        let mut run = Run::start(&fixture, "--lease 1h --grace 3s", name, &script).await;
+        run.cut(&fixture, name, Cut::Broken).await;
+        assert_eq!(run.lockc.rest().await.0, "term\n", "{script}");
+    };
+    join_all([("a", passes_on), ("b", "")].map(check)).await;
+}
+
+#[tokio::test]
+async fn a_reload_ends_a_session_only_if_it_ends_the_command() {
+    let fixture = Fixture::new().await;
+    let script = format!("setsid {WORK} & wait");
+    let mut run = Run::start(&fixture, "--lease 1h --grace 2s", "a", &script).await;
+    run.lockc.send(Signal::HUP);
+    run.lockc.exited().await;
+    assert!(has_exited(run.work));
+
+    let script = format!("trap : HUP; (setsid {WORK} & wait) 2>&-; echo reloaded; sleep 1000");
+    let mut run = Run::start(&fixture, BRIEF_GRACE, "b", &script).await;
+    run.lockc.send(Signal::HUP);
+    run.lockc.says("reloaded").await;
+    run.cut(&fixture, "b", Cut::Broken).await;
+    run.lockc.exited().await;
+    run.kill_work().await;
+}
+
 #[tokio::test]
 async fn a_daemon_that_has_forked_away_outlives_a_run_that_is_cut_short() {
     let fixture = Fixture::new().await;
@@ -213,7 +246,12 @@ async fn a_daemon_that_has_forked_away_outlives_a_run_that_is_cut_short() {
         "{LOCKC} run --lease 1h inner-$$ sh -c \"{}\"",
         escaped(&script)
     );
-    for (number, script) in [script, nested].iter().enumerate() {
+    // The leader of this daemon's session stays a zombie.
+    let unreaped = format!(
+        "setsid sh -c \"(sleep 0.2; exec {}) &\" & exec sleep 1000",
+        escaped(WORK)
+    );
+    for (number, script) in [script, nested, unreaped].iter().enumerate() {
         for (round, cut) in CUTS.into_iter().enumerate() {
             let name = format!("{number}-{round}");
             let mut run = Run::start(&fixture, BRIEF_GRACE, &name, script).await;
