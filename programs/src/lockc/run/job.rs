@@ -143,8 +143,8 @@ pub(super) struct Job {
     nested: Vec<(Group, usize)>,
     /// The sessions that the job is known to have started.
     sessions: Vec<UnixSession>,
-    /// The sessions that have no SIGTERM yet, each with the parent that may pass its own on.
-    unasked: Vec<(UnixSession, Pid)>,
+    /// The sessions that have no SIGTERM from this process, as their parents may pass theirs on.
+    unasked: Vec<UnixSession>,
     /// Whether the other groups were looked up at least once.
     has_searched: bool,
     /// The processes of the command's own group to which `lockc run` has sent SIGTERM.
@@ -224,12 +224,8 @@ impl Job {
         // are still alive as their parents.
         self.find_groups();
         tell(&self.sessions);
-        let is_of_job = |pid: &Pid| {
-            let group = Process::read(*pid).and_then(|it| Group::from_raw(it.group));
-            group.is_some_and(|it| self.has(it))
-        };
-        let parent = |it: &UnixSession| Some((*it, it.parent().filter(is_of_job)?));
-        self.unasked = self.sessions.iter().filter_map(parent).collect();
+        self.unasked.clone_from(&self.sessions);
+        self.unasked.retain(|it| it.may_be_told);
         let unasked = self.groups_of(&self.unasked);
         for group in self.groups.iter().map(Members::group) {
             if group == self.origin.group && !self.asked.is_empty() {
@@ -240,24 +236,32 @@ impl Job {
         }
     }
 
-    /// Asks the sessions to end whose parents have gone since [`terminate`](Self::terminate).
+    /// Asks the sessions to end that [`terminate`](Self::terminate) has left to their parents, if
+    /// those have gone. Nothing shows whether a parent has passed its signal on, so call this late.
     pub(super) fn ask_orphans(&mut self) {
-        let is_orphan = |(it, parent): &mut (UnixSession, Pid)| it.parent() != Some(*parent);
-        let orphans: Vec<_> = self.unasked.extract_if(.., is_orphan).collect();
+        let is_of_job = |pid| {
+            let group = Process::read(pid).and_then(|it| Group::from_raw(it.group));
+            group.is_some_and(|it| self.has(it))
+        };
+        let (waiting, orphans): (Vec<_>, Vec<_>) = self
+            .unasked
+            .iter()
+            .partition(|it| it.parent().is_some_and(is_of_job));
+        self.unasked = waiting;
         let groups = self
             .groups_of(&orphans)
             .into_iter()
-            .flat_map(Group::from_raw);
+            .filter_map(Group::from_raw);
         for group in groups.filter(|it| self.has(*it) && self.depth(*it) == 0) {
             group.terminate();
         }
     }
 
-    fn groups_of(&self, sessions: &[(UnixSession, Pid)]) -> HashSet<i32> {
+    fn groups_of(&self, sessions: &[UnixSession]) -> HashSet<i32> {
         if sessions.is_empty() {
             return HashSet::new();
         }
-        let is_member = |it: &Process| sessions.iter().any(|(of, _)| of.number() == it.session);
+        let is_member = |it: &Process| sessions.iter().any(|of| of.number() == it.session);
         let members = self.list().filter(|(_, it)| is_member(it));
         members.map(|(_, it)| it.group).collect()
     }

@@ -271,7 +271,7 @@ impl RunOptions {
         } else {
             is_behind
         };
-        is_right.then_some(()).ok_or(NoNameError)
+        is_right.ok_or(NoNameError)
     }
 
     /// The candidate locks, of which the run takes one.

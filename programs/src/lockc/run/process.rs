@@ -5,7 +5,7 @@ use std::fmt;
 use std::fs;
 use std::iter::successors;
 
-use rustix::process::Pid;
+use rustix::process::{Pid, Signal};
 
 use crate::platform::{process_group, procfs, session};
 
@@ -73,6 +73,15 @@ pub(super) fn has_variable(pid: Pid, variable: &str) -> bool {
     let environment = environment.unwrap_or_default();
     let mut variables = environment.split(|byte| *byte == 0);
     variables.any(|it| it == variable.as_bytes())
+}
+
+/// Whether a process has a handler for SIGTERM.
+pub(super) fn handles_sigterm(pid: Pid) -> bool {
+    let status = procfs().and_then(|it| fs::read(it.join(format!("{pid}/status"))).ok());
+    let status = String::from_utf8_lossy(status.as_deref().unwrap_or_default());
+    let caught = status.lines().find_map(|it| it.strip_prefix("SigCgt:"));
+    let caught = caught.and_then(|it| u128::from_str_radix(it.trim(), 16).ok());
+    caught.is_some_and(|it| it >> (Signal::TERM.as_raw() - 1) & 1 == 1)
 }
 
 /// Returns a process and its ancestors, as far as they are in `table`.

@@ -445,7 +445,7 @@ impl Supervisor<'_> {
     }
 
     fn note_ctrl_c(&mut self) {
-        self.has_seen_ctrl_c = !self.has_forwarded_int;
+        self.has_seen_ctrl_c = !mem::take(&mut self.has_forwarded_int);
         self.interruptions.note(Signal::INT, Instant::now());
     }
 

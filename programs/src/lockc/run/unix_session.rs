@@ -7,7 +7,7 @@ use std::fmt;
 
 use rustix::process::Pid;
 
-use super::process::{Process, Table, supervisors};
+use super::process::{Process, Table, handles_sigterm, supervisors};
 
 /// A session in the sense of `setsid`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,6 +15,8 @@ pub(super) struct UnixSession {
     leader: Pid,
     /// When the leader was started, which tells it from a later process with its id.
     started: u64,
+    /// Whether the parent of the leader handles SIGTERM, and so may pass it on.
+    pub(super) may_be_told: bool,
 }
 
 impl UnixSession {
@@ -38,6 +40,7 @@ impl UnixSession {
         let session = |(&leader, process): (&Pid, &Process)| Self {
             leader,
             started: process.started,
+            may_be_told: process.parent.is_some_and(handles_sigterm),
         };
         leaders.map(session).collect()
     }
@@ -59,17 +62,19 @@ impl UnixSession {
 
     /// Reads what `Display` has written.
     pub(super) fn parse(text: &str) -> Option<Self> {
-        let (leader, started) = text.split_once(' ')?;
+        let (leader, rest) = text.split_once(' ')?;
+        let (started, may_be_told) = rest.split_once(' ')?;
         Some(Self {
             leader: Pid::from_raw(leader.parse().ok()?)?,
             started: started.parse().ok()?,
+            may_be_told: may_be_told.parse().ok()?,
         })
     }
 }
 
 impl fmt::Display for UnixSession {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.leader, self.started)
+        write!(f, "{} {} {}", self.leader, self.started, self.may_be_told)
     }
 }
 
@@ -105,7 +110,14 @@ mod tests {
     fn a_later_process_with_the_id_of_its_leader_is_not_of_the_session() {
         let leader = getpid();
         let started = Process::read(leader).expect("it is there").started;
-        let is_reused = |started| UnixSession { leader, started }.is_reused();
+        let is_reused = |started| {
+            UnixSession {
+                leader,
+                started,
+                may_be_told: false,
+            }
+            .is_reused()
+        };
         assert!(!is_reused(started) && is_reused(started - 1));
     }
 }

@@ -130,7 +130,7 @@ mod tests {
             WatchdogCommand::End(Reach::OwnGroup),
             WatchdogCommand::End(Reach::AllGroups),
             WatchdogCommand::Asked(rustix::process::getpid()),
-            WatchdogCommand::Session(UnixSession::parse("18 901").expect("a session")),
+            WatchdogCommand::Session(UnixSession::parse("18 901 true").expect("a session")),
             WatchdogCommand::AskedByOuter,
             WatchdogCommand::Cut,
             WatchdogCommand::LetGo,

@@ -48,6 +48,7 @@ pub(in crate::lockc::run) struct Grace {
 pub(in crate::lockc::run) fn watch(Grace { grace }: Grace) -> Exit {
     let mut watch = WatchdogLoop {
         countdown: Countdown::new(grace),
+        grace,
         job: None,
         home: None,
         is_connected: true,
@@ -75,6 +76,7 @@ enum Next {
 
 struct WatchdogLoop {
     countdown: Countdown,
+    grace: Duration,
     job: Option<Job>,
     /// The group that the terminal is given back to.
     home: Option<Pid>,
@@ -116,7 +118,6 @@ impl WatchdogLoop {
                 Next::End
             });
         };
-        job.ask_orphans();
         Ok(match self.countdown.due(now) {
             Due::Terminate => {
                 // The report precedes the signal, so that `lockc run` already knows the reason when
@@ -131,6 +132,9 @@ impl WatchdogLoop {
             }
             Due::Nothing(_) if self.countdown.is_over() && job.has_ended() => Next::End,
             Due::Nothing(before) if self.countdown.is_over() => {
+                if now.after(self.grace / 2) >= before {
+                    job.ask_orphans();
+                }
                 Next::WaitUntil(before.min(now.after(CHECK_EVERY)))
             }
             Due::Nothing(before) => Next::WaitUntil(before),

@@ -216,7 +216,15 @@ async fn a_session_gets_one_sigterm_whether_or_not_its_parent_passes_it_on() {
         run.cut(&fixture, name, Cut::Broken).await;
         assert_eq!(run.lockc.rest().await.0, "term\n", "{script}");
     };
-    join_all([("a", passes_on), ("b", "")].map(check)).await;
+    let exits = "trap 'exit 1' TERM;";
+    join_all([("a", passes_on), ("b", ""), ("c", exits)].map(check)).await;
+
+    // This work cleans up within half of the grace period, and its parent does not wait for that.
+    let work = work.replace("echo term", "echo term; sleep 0.5; kill -KILL 0");
+    let script = format!("trap 'kill $!; exit 1' TERM; setsid {work} & wait");
+    let mut run = Run::start(&fixture, "--lease 1h --grace 1m", "d", &script).await;
+    run.cut(&fixture, "d", Cut::Lockc(Signal::TERM)).await;
+    assert_eq!(run.lockc.rest().await.0, "term\n");
 }
 
 #[tokio::test]
