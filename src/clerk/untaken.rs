@@ -103,6 +103,12 @@ impl Untaken {
             .pop_front_if(|it| it.strong_count() == 0)
             .is_some()
         {}
+        // The task may be on a runtime that is idle, and drop nothing.
+        let offers = &mut list.offers;
+        if offers.len() == offers.capacity() {
+            offers.retain(|it| it.strong_count() > 0);
+            offers.reserve(offers.len());
+        }
         let offer = Arc::downgrade(offer);
         list.offers.push_back(offer);
         if !list.is_ticking
@@ -144,8 +150,8 @@ impl Untaken {
             let age = offer.age().tick();
             if age == OVERDUE {
                 events::self_deadlock(format_args!(
-                    "{:?} was granted to a request that has not been polled for 5s, and blocks all \
-                     others: drop a future that is no longer awaited",
+                    "a request for {:?} has not been polled for 5s since its turn came, and may \
+                     block others: drop a future that is no longer awaited",
                     offer.name()
                 ));
             }
@@ -155,5 +161,39 @@ impl Untaken {
         list.offers.append(&mut offers);
         list.is_ticking = !list.offers.is_empty();
         list.is_ticking
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct Grant(LockName, Age);
+
+    impl Offer for Grant {
+        fn name(&self) -> &LockName {
+            &self.0
+        }
+
+        fn age(&self) -> &Age {
+            &self.1
+        }
+
+        fn is_void(&self) -> bool {
+            false
+        }
+
+        fn holds_lock(&self) -> bool {
+            true
+        }
+    }
+
+    #[test]
+    fn the_list_stays_short_without_its_task() {
+        let grant = || Arc::new(Grant("x".parse().expect("a name"), Age::default()));
+        let (untaken, kept) = (Untaken::default(), grant());
+        untaken.offer(&kept);
+        (0..1_000).for_each(|_| untaken.offer(&grant()));
+        assert!(untaken.holds(&kept.0) && locked(&untaken.0).offers.len() < 10);
     }
 }

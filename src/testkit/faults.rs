@@ -129,7 +129,7 @@ macro_rules! impl_faults {
 
             /// See [`Faults::builder`].
             pub fn builder(&self) -> crate::clerk::ClerkBuilder {
-                crate::Clerk::builder(self.servers.clone()).network(self.network())
+                crate::clerk::Clerk::builder(self.servers.clone()).network(self.network())
             }
 
             /// See [`Faults::clerk`].
@@ -141,7 +141,7 @@ macro_rules! impl_faults {
             /// # Cancel safety
             ///
             /// Safe.
-            pub async fn clerk(&self) -> crate::Clerk {
+            pub async fn clerk(&self) -> crate::clerk::Clerk {
                 self.expect_fitting_clock();
                 self.builder().connect().await.expect("a server answers")
             }
@@ -189,7 +189,7 @@ macro_rules! impl_faults {
             fn unplug(&self, server: ServerId) { self.unplug(server) }
             fn plug(&self, server: ServerId) { self.plug(server) }
             fn builder(&self) -> crate::clerk::ClerkBuilder { self.builder() }
-            async fn clerk(&self) -> crate::Clerk { self.clerk().await }
+            async fn clerk(&self) -> crate::clerk::Clerk { self.clerk().await }
             fn run(&mut self, server: ServerId) { self.run(server) }
             fn restart(&mut self, server: ServerId) { self.restart(server) }
             async fn terminate(&mut self, server: ServerId) { self.terminate(server).await }

@@ -429,7 +429,8 @@ impl TimedRequest {
         AcquireError::TimedOut {
             name: name.clone(),
             after: waited.map_or(Duration::ZERO, |limit| limit.after),
-            is_own: shared.own.exclude(name, self.mode, weight) || shared.untaken.holds(name),
+            is_own: shared.own.exclude(name, self.mode, weight)
+                || self.mode.most_holders() == 1 && shared.untaken.holds(name),
         }
     }
 

@@ -154,3 +154,17 @@ async fn a_turn_at_a_mutex_that_nobody_takes_is_reported_with_or_without_its_gra
         drop(rival);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_mutex_whose_release_waits_for_the_servers_is_not_reported() {
+    let (warnings, _counts) = Warnings::count();
+    let servers = Engine::Pair.simulate().await;
+    let (clerk, uplink) = servers.clerk_with_uplink(LONG).await;
+    let mutex = clerk.mutex("x").expect("a name");
+    let guard = mutex.lock().await.expect("granted");
+    uplink.cut();
+    let _releasing = tokio::spawn(guard.release());
+    sleep(SECOND).await;
+    timeout(SECOND, mutex.lock()).await.expect_err("it waits");
+    assert_eq!(warnings.within(20 * SECOND).await, 0);
+}
