@@ -233,7 +233,7 @@ tests:
               summary: The data of a would not survive a restart
               description: >-
                 Its files are lost or damaged, and its memory may be the last copy. Run
-                `lockc backup` now, and restart no server. `lockc status` names the file.
+                `lockc backup FILE` now, and restart no server. `lockc status` names the file.
       - { alertname: LockdSnapshotDamaged, eval_time: 1m, exp_alerts: [] }
       - alertname: LockdSnapshotDamaged
         eval_time: 2m

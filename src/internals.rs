@@ -1,7 +1,8 @@
 //! What `lockd`, `lockc`, the Python package and the tests need beyond the API.
 //!
 //! Nothing here is covered by semantic versioning, and neither is a method that is hidden from the
-//! documentation. Each module below has the name of the one that its items come from.
+//! documentation. Each module below has the name of the one that its items come from, except
+//! `restore`, which has all that works on a state while no server runs.
 
 #[cfg(feature = "quorum")]
 pub mod administration {
@@ -55,26 +56,26 @@ pub mod record {
     pub use crate::service::record::{KeyOrPeriod, Record, prefix_of, prefixes_of, split};
 }
 
+#[cfg(feature = "quorum")]
+pub mod restore {
+    pub use crate::engine::{
+        DataDirState, PendingRestore, RestorePlan, SourceError, TargetError, read_data_dirs,
+    };
+    pub use crate::machine::{HolderConflict, SavedHolder, SavedState, saved_time_left};
+}
+
 pub mod rpc {
     pub use crate::rpc::*;
 }
 
 #[cfg(feature = "server")]
 pub mod server {
-    // The programs know an engine only through the server.
-    pub use crate::engine::WallClock;
-    #[cfg(feature = "quorum")]
-    pub use crate::engine::{
-        DataDirState, HolderConflict, PendingRestore, RestorePlan, SavedContents, SavedHolder,
-        SavedState, SourceError, TargetError, read_data_dirs,
-    };
     pub use crate::server::access::{Access, IdentityUsage};
     pub use crate::server::audit::{AUDIT, AUDITED};
     pub use crate::server::config::ServerConfig;
     #[cfg(feature = "_tls")]
     pub use crate::server::gateway::{
-        Gateway, GatewayClient, GatewayConnection, GatewayError, GatewaySession, Grant, NoSecret,
-        Secret,
+        Gateway, GatewayClient, GatewayConnection, GatewayError, GatewaySession, Grant,
     };
     #[cfg(feature = "quorum")]
     pub use crate::server::member::MemberOptions;

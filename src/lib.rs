@@ -145,10 +145,10 @@
 //! - `tls-aws-lc-rs`: the same API with aws-lc-rs, the default provider of rustls. Choose the
 //!   feature of the provider that your application has: with two, `rustls::ClientConfig::builder`
 //!   panics unless `install_default` was called. With both features, this crate uses ring.
-//! - `internals`: not public API. The programs and tests of this repository use it.
 
 // docs.rs sets `docsrs`, and its nightly rustdoc then shows the features that each item needs.
 #![cfg_attr(docsrs, feature(doc_cfg))]
+#![forbid(unsafe_code)]
 #![warn(clippy::mod_module_files)]
 
 #[cfg(feature = "blocking")]

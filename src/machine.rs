@@ -70,7 +70,7 @@ pub(crate) use locks::Queue;
 #[cfg(feature = "quorum")]
 pub(crate) use saved::Countdowns;
 #[cfg(feature = "quorum")]
-pub use saved::{HolderConflict, SavedContents, SavedHolder, SavedState};
+pub use saved::{HolderConflict, SavedContents, SavedHolder, SavedState, saved_time_left};
 pub use session::{DuplicateLookup, SessionInfo};
 pub use snapshot::{Chunk, Snapshot, SnapshotError, SnapshotReceiver};
 pub(crate) use tokens::CLOCK_TOKENS_VERSION;

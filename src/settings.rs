@@ -159,6 +159,8 @@ pub fn servers(text: &str) -> Result<Servers, AddressError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -181,10 +183,7 @@ mod tests {
             assert_eq!(duration(text), Err(DurationError::Negative), "{text}");
         }
         for text in ["", "1 fortnight", "soon"] {
-            assert!(
-                matches!(duration(text), Err(DurationError::Malformed(_))),
-                "{text}"
-            );
+            assert_matches!(duration(text), Err(DurationError::Malformed(_)), "{text}");
         }
         for text in ["0s", "0", "999us", "366days", "inf", "nan", "1e99"] {
             assert_eq!(duration(text), Err(DurationError::OutOfRange));
@@ -218,15 +217,9 @@ mod tests {
     #[test]
     fn an_address_in_this_process_is_of_no_use_to_a_program() {
         address("unix:/run/lock").expect("accepted");
-        assert!(matches!(
-            address("memory:a"),
-            Err(AddressError::InMemory(_))
-        ));
-        assert!(matches!(
-            servers("a:1,memory:b"),
-            Err(AddressError::InMemory(_))
-        ));
-        assert!(matches!(servers(","), Err(AddressError::Malformed(_))));
+        assert_matches!(address("memory:a"), Err(AddressError::InMemory(_)));
+        assert_matches!(servers("a:1,memory:b"), Err(AddressError::InMemory(_)));
+        assert_matches!(servers(","), Err(AddressError::Malformed(_)));
         servers("a:1,b:1,c:1").expect("accepted");
         let bytes = 513;
         let long = "x".repeat(bytes);

@@ -3,6 +3,7 @@
 //! Not meant for library users. The binaries only call [`lockd::main`] and [`lockc::main`], so
 //! everything else can be tested here.
 
+#![forbid(unsafe_code)]
 #![warn(clippy::mod_module_files)]
 
 #[cfg(not(unix))]

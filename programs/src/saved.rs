@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io::stdin;
 use std::path::Path;
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -19,13 +18,10 @@ pub(crate) use self::backup::{Backup, SavedLocks};
 use self::backup::{Retained, VERSION};
 use crate::records::Success;
 use lockservice::internals::record::split;
-use lockservice::internals::server::{HolderConflict, SavedHolder, SavedState};
+use lockservice::internals::restore::{HolderConflict, SavedHolder, SavedState, saved_time_left};
 use lockservice::internals::types::Lifetime;
 use lockservice::internals::user_file::{FileError, FileKind};
 use lockservice::types::{ClientAddress, ClusterId, LockName, SessionName, Token, UnixTime};
-
-/// What an export loses by rounding down its date and the time left. A record must not end early.
-const ROUNDING_SECONDS: u64 = 2;
 
 /// Tokens stay below this number, up to which JSON parsers are exact.
 const TOKEN_LIMIT: u64 = 1 << 53;
@@ -296,7 +292,7 @@ impl Saved {
             None => return lacks("`retained_seconds`"),
             Some(left) if left >= Lifetime::FOREVER.duration().as_secs() => Some(Lifetime::FOREVER),
             Some(left) => {
-                let left = Duration::from_secs((left + ROUNDING_SECONDS).saturating_sub(age));
+                let left = saved_time_left(left, age);
                 Lifetime::new(left.min(Lifetime::LONGEST.duration()))
             }
         };

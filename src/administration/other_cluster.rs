@@ -126,6 +126,7 @@ impl ListedServers {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::net::{TcpListener, TcpStream};
 
     use rustix::net::listen;
@@ -154,6 +155,6 @@ mod tests {
         };
         let (silent, hung) = tokio::join!(check(&silent), check(&hung));
         assert_eq!(silent, Ok(()));
-        assert!(matches!(hung, Err(OtherCluster::Unknown(..))), "{hung:?}");
+        assert_matches!(hung, Err(OtherCluster::Unknown(..)));
     }
 }

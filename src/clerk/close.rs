@@ -84,7 +84,7 @@ impl Clerk {
     ) {
         let shutdown = &self.shared.shutdown;
         if for_recordings.is_zero() {
-            shutdown.advance_to(Phase::Closed);
+            shutdown.advance_to(Phase::NoRecordings);
         }
         let deadline = Instant::now() + clamp(for_recordings);
         let closed = async || {
@@ -99,6 +99,6 @@ impl Clerk {
             };
             let _ = timeout_at(deadline, recorded).await;
         }
-        shutdown.advance_to(Phase::Closed);
+        shutdown.advance_to(Phase::NoRecordings);
     }
 }

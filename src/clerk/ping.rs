@@ -45,7 +45,7 @@ impl Clerk {
             let session = session.await?;
             tokio::select! {
                 biased;
-                () = shared.closed() => return Err(AcquireError::Closed),
+                () = shared.calls_refused() => return Err(AcquireError::Closed),
                 is_alive = session.confirm(limit) => if is_alive? {
                     return Ok(());
                 },

@@ -14,7 +14,7 @@ pub(super) enum Phase {
     /// `close` has begun: guards are lost, and a session ends when no work or recording needs it.
     Closing,
     /// `close` waits no longer for the recordings of jobs, so they give up.
-    Closed,
+    NoRecordings,
 }
 
 #[derive(Debug)]

@@ -28,6 +28,7 @@ mod unpolled;
 mod values;
 mod with_lock;
 
+use std::assert_matches;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -184,7 +185,7 @@ async fn each_server_reports_its_status_or_why_not() {
     assert_eq!(a.status.expect("answered").server, Some(ServerId::A));
     assert_eq!(b.address, *pair.servers.address(ServerId::B));
     let error = b.status.expect_err("nobody listens");
-    assert!(matches!(error, AttemptError::Dial(_)), "{error}");
+    assert_matches!(error, AttemptError::Dial(_));
 }
 
 #[test]

@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
@@ -49,7 +50,7 @@ fn a_late_write_is_refused_and_not_run() {
         written.set(true);
         Ok(())
     });
-    assert!(matches!(late, Err(GateError::Stale(STALE))), "{late:?}");
+    assert_matches!(late, Err(GateError::Stale(STALE)));
     assert!(!written.get());
     assert_eq!(file.highest().expect("a whole file"), NEW);
 }
@@ -110,7 +111,7 @@ fn a_gate_file_outlives_its_gate() {
     let directory = directory();
     drop(used_gate(&directory));
     let late = gate(&directory).write(OLD, || Ok(()));
-    assert!(matches!(late, Err(GateError::Stale(STALE))), "{late:?}");
+    assert_matches!(late, Err(GateError::Stale(STALE)));
 }
 
 #[test]
@@ -130,7 +131,7 @@ fn a_failed_write_returns_its_error_and_the_gate_keeps_the_token() {
     assert_eq!(error.to_string(), "the write failed: full");
     assert_eq!(gate.highest().expect("a whole file"), NEW);
     let late = gate.write(OLD, never);
-    assert!(matches!(late, Err(GateError::Stale(STALE))), "{late:?}");
+    assert_matches!(late, Err(GateError::Stale(STALE)));
 }
 
 #[test]
@@ -166,8 +167,9 @@ fn an_invalid_gate_file_refuses_every_write() {
     for corrupt in cut.chain(flipped).chain(longer) {
         fs::write(&path, &corrupt).expect("a file");
         let refused = gate.write(Token::new(u64::MAX), never);
-        assert!(
-            matches!(refused, Err(GateError::Corrupt { .. })),
+        assert_matches!(
+            refused,
+            Err(GateError::Corrupt { .. }),
             "{refused:?} by {corrupt:?}"
         );
         gate.highest().expect_err("refused");
@@ -180,17 +182,17 @@ fn a_gate_file_that_cannot_be_written_refuses_every_write() {
     let directory = directory();
     let missing = FileGate::new(directory.path().join("missing/gate"));
     let refused = missing.write(NEW, never);
-    assert!(matches!(refused, Err(GateError::Io { .. })), "{refused:?}");
+    assert_matches!(refused, Err(GateError::Io { .. }));
 
     let no_lock = FileGate::new(directory.path().join("other"));
     fs::create_dir(directory.path().join("other.lock")).expect("something in the way");
     let refused = no_lock.write(NEW, never);
-    assert!(matches!(refused, Err(GateError::Io { .. })), "{refused:?}");
+    assert_matches!(refused, Err(GateError::Io { .. }));
 
     let gate = used_gate(&directory);
     fs::create_dir(directory.path().join("gate.new")).expect("something in the way");
     let refused = gate.write(Token::new(u64::MAX), never);
-    assert!(matches!(refused, Err(GateError::Io { .. })), "{refused:?}");
+    assert_matches!(refused, Err(GateError::Io { .. }));
     assert!(gate.write(NEW, || Ok(())).is_ok());
 }
 

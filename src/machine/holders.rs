@@ -103,6 +103,7 @@ fn position(few: &[Holder], ordinal: Ordinal) -> Result<usize, usize> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::num::NonZeroU32;
 
     use super::super::queue_entry::{AcquireRequest, Grant};
@@ -135,8 +136,8 @@ mod tests {
     #[test]
     fn one_holder_takes_the_room_of_one_and_many_are_not_shifted() {
         assert_eq!(size_of::<Holders>(), size_of::<Vec<Holder>>());
-        assert!(matches!(holders([1]), Holders::Few(it) if it.capacity() == 1));
-        assert!(matches!(holders(0..100), Holders::Many(_)));
+        assert_matches!(holders([1]), Holders::Few(it) if it.capacity() == 1);
+        assert_matches!(holders(0..100), Holders::Many(_));
     }
 
     #[test]

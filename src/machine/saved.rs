@@ -4,12 +4,15 @@
 //! session could hold a lock that it has released since. The restore instead waits until the old
 //! holders' leases have ended, and retains the locks of those whose leases outlast that wait.
 
+mod rounding;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use self::rounding::least_time;
+pub use self::rounding::saved_time_left;
 use super::owned::{Owner, RetainedLock};
 use super::queue_entry::{AcquireRequest, Grant, Ordinal, QueueEntry};
 use super::{Command, Machine};
@@ -137,7 +140,7 @@ impl SavedState {
     /// [`HolderConflict`] if the lock is held already.
     pub fn add_unowned(&mut self, name: LockName) -> Result<(), HolderConflict> {
         let is_new = self.machine.locks.lock(&name, None);
-        is_new.then_some(()).ok_or(HolderConflict(name))
+        is_new.ok_or(HolderConflict(name))
     }
 
     /// Adds a holder of a retained lock, with a new token.
@@ -282,9 +285,8 @@ impl SavedState {
             if record == Some(Lifetime::FOREVER) {
                 continue;
             }
-            // The date is rounded down, and a retention must not end early.
-            let counted = by_token.get(&token).unwrap_or(others).0.saturating_add(1);
-            let left = left.saturating_sub(Duration::from_secs(start.0.saturating_sub(counted)));
+            let counted = by_token.get(&token).unwrap_or(others);
+            let left = left.saturating_sub(least_time(start.0.saturating_sub(counted.0)));
             let left = retention(record, left);
             self.machine.apply(&Command::Elapse { token, left }, ISSUER);
         }

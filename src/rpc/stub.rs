@@ -99,6 +99,8 @@ pub fn without_deadline() -> Context {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use futures::{SinkExt as _, StreamExt as _};
     use tarpc::{ClientMessage, Response, context};
     use tokio::io::duplex;
@@ -134,7 +136,7 @@ mod tests {
             client.status(context::current()),
             lie(Stream::new(far), answer)
         );
-        assert!(matches!(status, Err(RpcError::Channel(_))), "{status:?}");
+        assert_matches!(status, Err(RpcError::Channel(_)));
     }
 
     #[test]

@@ -8,6 +8,7 @@ mod faults;
 mod hosting;
 mod options;
 
+use std::assert_matches;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -94,10 +95,7 @@ impl Cluster {
     /// Safe: the servers are killed.
     pub async fn start_with(options: ClusterOptions) -> Self {
         let count = options.count;
-        assert!(
-            matches!(count, 3 | 5),
-            "a cluster has three or five servers"
-        );
+        assert_matches!(count, 3 | 5, "a cluster has three or five servers");
         let hosting = Hosting::new(&options);
         let mut nodes = Vec::new();
         for server in ServerId::first(count) {

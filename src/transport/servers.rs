@@ -235,6 +235,8 @@ impl fmt::Display for Fingerprint {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use serde::de::value::{self, StrDeserializer};
 
     use super::*;
@@ -314,7 +316,7 @@ mod tests {
             Servers::new("a:1", comma.clone()),
             Err(AddrError::Comma(comma))
         );
-        assert!(matches!(refused("a:1,b"), AddrError::NoPort(_)));
+        assert_matches!(refused("a:1,b"), AddrError::NoPort(_));
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! The blocking client, on threads without a runtime and inside of one.
 
+use std::assert_matches;
 use std::thread;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
@@ -58,10 +59,7 @@ fn a_thread_without_a_runtime_locks_acquires_and_sees() {
     assert!(!clerk.try_acquire("job").expect("an answer").is_acquired());
     let short = clerk.request("job").timeout(Duration::from_secs(1));
     let error = short.acquire().expect_err("it is held");
-    assert!(
-        matches!(error, AcquireError::TimedOut { is_own: true, .. }),
-        "{error}"
-    );
+    assert_matches!(error, AcquireError::TimedOut { is_own: true, .. });
     let shown = clerk.show(guard.name()).expect("an answer");
     assert_eq!(
         shown.holders().next().map(|held| held.client),

@@ -1,6 +1,7 @@
 //! Real processes that share a gate file, and are killed. Each runs this test program again, with
 //! its part in an environment variable.
 
+use std::assert_matches;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, BufRead as _, BufReader, Read as _};
 use std::path::Path;
@@ -123,13 +124,13 @@ fn a_process_killed_inside_its_write_keeps_nobody_out_but_older_ones() {
     let inside = lines.any(|line| line.expect("a line").contains(INSIDE));
     assert!(inside, "it ended too early");
     let lock = File::open(directory.path().join("gate.lock")).expect("a lock file");
-    assert!(matches!(lock.try_lock(), Err(TryLockError::WouldBlock)));
+    assert_matches!(lock.try_lock(), Err(TryLockError::WouldBlock));
 
     holder.kill().expect("it runs");
     holder.wait().expect("it ends");
     let gate = FileGate::new(directory.path().join("gate"));
     let older = gate.write(Token::new(6), || Ok(()));
-    assert!(matches!(older, Err(GateError::Stale(_))), "{older:?}");
+    assert_matches!(older, Err(GateError::Stale(_)));
     assert!(gate.write(Token::new(8), || Ok(())).is_ok());
 }
 

@@ -1,5 +1,6 @@
 //! A server of a pair needs an isolation address if its peer may be on another host.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use lockservice::server::BindError;
@@ -16,7 +17,7 @@ fn builder(peer: &str) -> ServerBuilder {
 async fn a_peer_on_another_host_needs_an_isolation_address_or_the_opt_out() {
     for peer in ["b.example:5100", "192.0.2.2:5100", "[2001:db8::2]:5100"] {
         let refused = builder(peer).bind().await.expect_err("it has none");
-        assert!(matches!(refused, BindError::NoIsolationAddress { .. }));
+        assert_matches!(refused, BindError::NoIsolationAddress { .. });
         assert!(refused.to_string().contains(peer), "{refused}");
 
         let address = "192.0.2.3:9".parse().expect("an address");

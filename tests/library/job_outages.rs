@@ -1,5 +1,6 @@
 //! A job's time limit covers outages, for as long as the job cannot miss a record.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,7 +57,7 @@ async fn a_job_outlasts_an_outage_that_begins_at_any_step() {
             sleep(outage).await;
             uplink.mend();
             let begun = begun.await.expect("no panic");
-            assert!(matches!(begun, Ok(Once::Due(_))), "{step}: {begun:?}");
+            assert_matches!(begun, Ok(Once::Due(_)), "{step}: {begun:?}");
         }
     }
 }
@@ -101,7 +102,7 @@ async fn a_waiter_with_a_limit_outlasts_each_of_several_outages_and_finds_the_re
     }
     assert_eq!(running.due().expect("due").succeed().await, Ok(()));
     uplink.mend();
-    assert!(matches!(waiter.await, Ok(Ok(Once::Done))));
+    assert_matches!(waiter.await, Ok(Ok(Once::Done)));
     let error = unlimited.await.expect("no panic").err();
     assert_eq!(error, Some(AcquireError::SessionLost.into()));
 }
@@ -136,7 +137,7 @@ async fn a_waiter_whose_lease_outlasts_the_record_runs_after_a_restart() {
     sleep(SECOND).await;
     server.restart().await;
     let begun = waiter.await.expect("no panic");
-    assert!(matches!(begun, Ok(Once::Due(_))), "{begun:?}");
+    assert_matches!(begun, Ok(Once::Due(_)));
 }
 
 #[tokio::test(start_paused = true)]

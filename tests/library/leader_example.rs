@@ -188,6 +188,7 @@ impl Service {
 }
 
 mod manual {
+    use std::assert_matches;
     use std::cell::Cell;
     use std::panic::AssertUnwindSafe;
     use std::sync::Arc;
@@ -309,7 +310,7 @@ mod manual {
         let first = term_after(&server, TIMEOUT).await;
         assert!(term_after(&server, TERM).await > first);
         clerk.close().await;
-        assert!(matches!(timeout(TIMEOUT, task).await, Ok(Ok(()))));
+        assert_matches!(timeout(TIMEOUT, task).await, Ok(Ok(())));
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,5 +1,6 @@
 //! The pitfalls that the manual names, each with the way out that it advises.
 
+use std::assert_matches;
 use std::cell::Cell;
 use std::time::Duration;
 
@@ -39,7 +40,7 @@ async fn a_loss_drops_a_late_write_but_undoes_no_earlier_one() {
         guard.lost().await;
         commits.set(2);
     });
-    assert!(matches!(ended.await, Err(WithLockError::Lost(_))));
+    assert_matches!(ended.await, Err(WithLockError::Lost(_)));
     assert_eq!(commits.get(), 1);
 }
 
@@ -127,8 +128,5 @@ async fn an_error_reaches_the_enum_of_an_application_by_map_err() {
     }
     let server = Alone::start().await;
     let error = work(server.clerk().await).await.expect_err("an empty name");
-    assert!(matches!(
-        error,
-        AppError::Lock(lockservice::Error::WithLock(_))
-    ));
+    assert_matches!(error, AppError::Lock(lockservice::Error::WithLock(_)));
 }

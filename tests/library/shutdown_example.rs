@@ -4,6 +4,7 @@
 #[path = "../../examples/graceful_shutdown.rs"]
 mod example;
 
+use std::assert_matches;
 use std::env;
 use std::process::Stdio;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -143,10 +144,7 @@ async fn a_stop_lets_a_run_finish_and_record_its_success() {
     assert!(next.acquire().await.is_err_and(|it| it.is_timeout()));
     run.write_all(b"done\n").await.expect("the run waits");
     let locks = replica.locks_after_exit().await;
-    assert!(
-        matches!(&locks[..], [record] if record.contains("/.once-per/")),
-        "{locks:?}"
-    );
+    assert_matches!(&locks[..], [record] if record.contains("/.once-per/"), "{locks:?}");
 }
 
 #[tokio::test]

@@ -1,6 +1,7 @@
 //! What this crate relies on in tarpc, or guards against. If an upgrade changes one of these facts,
 //! a test fails; then review the code that the test names.
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use futures::{FutureExt, SinkExt, StreamExt};
@@ -72,7 +73,7 @@ async fn a_closed_connection_is_a_shutdown() {
         drop(server);
     };
     let (result, ()) = tokio::join!(client.call(context::current(), 1), closes);
-    assert!(matches!(result, Err(RpcError::Shutdown)), "{result:?}");
+    assert_matches!(result, Err(RpcError::Shutdown));
 }
 
 #[tokio::test]
@@ -81,7 +82,7 @@ async fn garbage_from_a_server_is_a_channel_error() {
     let client = client_on(near);
     far.write_all(&[0, 0, 0, 1, 0xff]).await.expect("sent");
     let result = client.call(context::current(), 1).await;
-    assert!(matches!(result, Err(RpcError::Channel(_))), "{result:?}");
+    assert_matches!(result, Err(RpcError::Channel(_)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -90,10 +91,7 @@ async fn silence_is_a_deadline_exceeded() {
     let result = client_on(near)
         .call(within(Duration::from_secs(1)), 1)
         .await;
-    assert!(
-        matches!(result, Err(RpcError::DeadlineExceeded)),
-        "{result:?}"
-    );
+    assert_matches!(result, Err(RpcError::DeadlineExceeded));
 }
 
 /// The clerk treats only this text as "certainly not executed", as the kind of a server's error is

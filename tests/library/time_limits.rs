@@ -1,6 +1,7 @@
 //! Requests with a time limit are served if they can be, and otherwise end on time with the true
 //! cause, in whichever queue they wait. The clock is paused.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -192,7 +193,7 @@ async fn a_time_limit_of_zero_makes_a_try() {
     uplink.cut();
     let begun = Instant::now();
     let tried = clerk.request("y").timeout(Duration::ZERO).acquire().await;
-    assert!(matches!(tried, Err(AcquireError::Unavailable(_))));
+    assert_matches!(tried, Err(AcquireError::Unavailable(_)));
     assert_eq!(begun.elapsed(), Duration::from_secs(2));
 }
 

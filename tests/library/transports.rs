@@ -1,5 +1,6 @@
 //! One suite for every transport: TCP, Unix sockets and memory.
 
+use std::assert_matches;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -182,7 +183,7 @@ async fn a_hundred_calls_at_once_are_answered(place: TestListener) {
 async fn a_request_too_large_fails_alone(place: TestListener) {
     let client = client(&place.serve()).await;
     let result = echo(&client, &"x".repeat(MAX_FRAME_BYTES), 1).await;
-    assert!(matches!(result, Err(RpcError::Send(_))), "{result:?}");
+    assert_matches!(result, Err(RpcError::Send(_)));
     assert_eq!(
         echo(&client, "still here", 1).await.expect("answered"),
         "still here"
@@ -193,10 +194,7 @@ async fn an_answer_too_large_ends_the_connection(place: TestListener) {
     let place = place.serve();
     let client_one = client(&place).await;
     let result = echo(&client_one, "xxxx", 2048).await;
-    assert!(
-        matches!(result, Err(RpcError::Shutdown | RpcError::Channel(_))),
-        "{result:?}"
-    );
+    assert_matches!(result, Err(RpcError::Shutdown | RpcError::Channel(_)));
     echo(&client_one, "a", 1).await.expect_err("no echo");
     echo(&client(&place).await, "a", 1)
         .await
@@ -266,10 +264,7 @@ async fn a_server_that_goes_away_fails_its_calls(mut place: TestListener) {
         drop(far);
     };
     let (result, ()) = tokio::join!(echo(&client, "a", 1), goes_away);
-    assert!(
-        matches!(result, Err(RpcError::Shutdown | RpcError::Channel(_))),
-        "{result:?}"
-    );
+    assert_matches!(result, Err(RpcError::Shutdown | RpcError::Channel(_)));
 }
 
 async fn an_answer_cut_short_fails_its_call(mut place: TestListener) {
@@ -281,7 +276,7 @@ async fn an_answer_cut_short_fails_its_call(mut place: TestListener) {
         drop(far);
     };
     let (result, ()) = tokio::join!(echo(&client, "a", 1), cut_short);
-    assert!(matches!(result, Err(RpcError::Channel(_))), "{result:?}");
+    assert_matches!(result, Err(RpcError::Channel(_)));
 }
 
 async fn the_purpose_arrives_as_it_was_said(mut place: TestListener) {
@@ -339,10 +334,7 @@ async fn every_rejection_arrives_as_it_was_said(mut place: TestListener) {
                 rpc::reject(&mut stream, rejection).await.expect("sent");
             })
             .await;
-        assert!(
-            matches!(dialed, Err(DialError::Rejected(heard)) if heard == rejection),
-            "{dialed:?}"
-        );
+        assert_matches!(dialed, Err(DialError::Rejected(heard)) if heard == rejection);
     }
 }
 
@@ -364,7 +356,7 @@ async fn a_stranger_is_told_where_it_is(mut place: TestListener) {
                 stranger.read_to_string(&mut heard).await
             }
         );
-        assert!(matches!(greeted, Err(GreetError::Stranger)), "{greeted:?}");
+        assert_matches!(greeted, Err(GreetError::Stranger));
         heard_all.expect("the end is no reset");
         assert!(
             heard.starts_with("This is a lock server") && heard.ends_with("\r\n"),
@@ -389,10 +381,7 @@ async fn a_newer_release_that_hangs_up_at_once_is_known_all_the_same(mut place: 
     let mut server = place.accept().await;
     drop(dialer);
     let greeted = rpc::greet(&mut server).await;
-    assert!(
-        matches!(greeted, Err(GreetError::Version { theirs: NEWER })),
-        "{greeted:?}"
-    );
+    assert_matches!(greeted, Err(GreetError::Version { theirs: NEWER }));
 }
 
 async fn a_newer_release_is_told_our_versions(mut place: TestListener) {
@@ -408,10 +397,7 @@ async fn a_newer_release_is_told_our_versions(mut place: TestListener) {
         drop(dialer);
         heard
     });
-    assert!(
-        matches!(greeted, Err(GreetError::Version { theirs: NEWER })),
-        "{greeted:?}"
-    );
+    assert_matches!(greeted, Err(GreetError::Version { theirs: NEWER }));
     let Versions { oldest, newest } = Versions::OURS;
     let answer = [
         b"lockserv",
@@ -460,10 +446,7 @@ async fn another_kind_of_server_is_known(mut place: TestListener) {
             read_to_end(&mut stream).await;
         })
         .await;
-    assert!(
-        matches!(dialed, Err(DialError::NotALockServer)),
-        "{dialed:?}"
-    );
+    assert_matches!(dialed, Err(DialError::NotALockServer));
 }
 
 async fn a_malformed_preface_is_refused(mut place: TestListener) {
@@ -475,7 +458,7 @@ async fn a_malformed_preface_is_refused(mut place: TestListener) {
         dialer.write_all(&opening).await.expect("sent");
         let mut server = place.accept().await;
         let greeted = rpc::greet(&mut server).await;
-        assert!(matches!(greeted, Err(GreetError::Malformed)), "{greeted:?}");
+        assert_matches!(greeted, Err(GreetError::Malformed));
     }
 }
 
@@ -487,12 +470,12 @@ async fn a_half_open_connection_only_waits(mut place: TestListener) {
     assert!(greet.as_mut().now_or_never().is_none());
     drop(dialer);
     let greeted = greet.await;
-    assert!(matches!(greeted, Err(GreetError::Broken(_))), "{greeted:?}");
+    assert_matches!(greeted, Err(GreetError::Broken(_)));
 }
 
 async fn a_server_that_breaks_off_in_the_preface_is_no_dead_one(mut place: TestListener) {
     let (dialed, ()) = place.dial_to(async |stream| drop(stream)).await;
-    assert!(matches!(dialed, Err(DialError::Broken(_))), "{dialed:?}");
+    assert_matches!(dialed, Err(DialError::Broken(_)));
 }
 
 async fn nobody_listens_once_the_listener_is_dropped(place: TestListener) {
@@ -509,7 +492,7 @@ async fn nobody_listens_once_the_listener_is_dropped(place: TestListener) {
     } = place;
     drop(listener);
     let dialed = rpc::dial(&*network, &addr, Purpose::Client).await;
-    assert!(matches!(dialed, Err(DialError::Refused(_))), "{dialed:?}");
+    assert_matches!(dialed, Err(DialError::Refused(_)));
     let again = network.listen(&addr).await;
     assert!(again.is_ok(), "{again:?}");
 }

@@ -1,5 +1,6 @@
 //! Waiters with a time limit waste no grants, miss none, and end on time. The clock is paused.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -132,7 +133,7 @@ async fn is_taken(spare: u64, stalled: u64, has_successor: bool) -> bool {
     drop(held);
     let result = waiter.await.expect("no panic");
     if result.is_err() {
-        assert!(matches!(result, Err(AcquireError::TimedOut { .. })));
+        assert_matches!(result, Err(AcquireError::TimedOut { .. }));
         assert_eq!(begun.elapsed(), limit);
     }
     result.is_ok()
@@ -157,7 +158,7 @@ async fn a_request_ends_at_its_limit_although_its_withdrawal_gets_no_reply() {
     sleep(LIMIT / 2).await;
     uplink.cut();
     let result = waiter.await.expect("no panic");
-    assert!(matches!(result, Err(AcquireError::TimedOut { .. })));
+    assert_matches!(result, Err(AcquireError::TimedOut { .. }));
     assert_eq!(begun.elapsed(), LIMIT);
     drop(held);
     uplink.mend();

@@ -1,5 +1,6 @@
 //! Programs that block a thread while their clerk has work to do.
 
+use std::assert_matches;
 use std::convert::Infallible;
 use std::sync::mpsc::sync_channel;
 
@@ -78,5 +79,5 @@ fn a_blocking_job_is_recorded_although_its_caller_and_its_runtime_have_gone(prog
     });
     let again =
         program.rival(async |rival| rival.once(&name, "key").remember_forever().begin().await);
-    assert!(matches!(again, Ok(Once::Done)), "{again:?}");
+    assert_matches!(again, Ok(Once::Done));
 }

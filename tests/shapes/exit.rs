@@ -181,7 +181,7 @@ fn blocking_work_that_outlasts_close_and_main_releases_however_it_ends(program: 
                 if way == "panic" {
                     resume_unwind(Box::new("a panic that prints nothing"));
                 }
-                (way == "success").then_some(()).ok_or(())
+                (way == "success").ok_or(())
             };
             if way == "lock" {
                 tokio::spawn(clerk.request(&name).with_guard_blocking(|_| work()));

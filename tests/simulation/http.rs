@@ -15,13 +15,11 @@ use lockservice::clerk::Refusal;
 use lockservice::inspect::LockMode;
 use lockservice::internals::clerk::{Occasion, Remember};
 use lockservice::internals::record::Record;
-use lockservice::internals::server::{
-    Gateway, GatewayClient, GatewayError, GatewaySession, Secret,
-};
+use lockservice::internals::server::{Gateway, GatewayClient, GatewayError, GatewaySession};
 use lockservice::internals::service::AcquireAttributes;
 use lockservice::protocol::SessionTerms;
 use lockservice::transport::Stream;
-use lockservice::types::{Lease, LockName, ServerId, Token};
+use lockservice::types::{Lease, LockName, ServerId, Ticket, Token};
 use rustix::process::geteuid;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -159,7 +157,7 @@ impl Client<'_> {
     /// Tries to acquire, hold and release a lock. Returns whether the session can be used again.
     ///
     /// Short waits can starve behind clerks, so only a patient client must be served.
-    async fn take_turn(&mut self, secret: Secret, is_patient: bool) -> Result<bool, String> {
+    async fn take_turn(&mut self, secret: Ticket, is_patient: bool) -> Result<bool, String> {
         let name = lock_name(name(self.rng.within(0..self.owners.locks)));
         let mode = match self.rng.within(0..9) {
             0 => LockMode::Shared,
@@ -213,7 +211,7 @@ impl Client<'_> {
     }
 
     /// Delivers late copies of an earlier job's acquire.
-    async fn repeat_done_job(&mut self, secret: Secret, name: &LockName) -> Result<(), String> {
+    async fn repeat_done_job(&mut self, secret: Ticket, name: &LockName) -> Result<(), String> {
         let Some(DoneJob { record, is_kept }) = self.done.get(name).cloned() else {
             return Ok(());
         };
@@ -227,7 +225,7 @@ impl Client<'_> {
     /// Records a success by a few requests at once.
     async fn record(
         &mut self,
-        secret: Secret,
+        secret: Ticket,
         name: &LockName,
         token: Token,
         job: Record,
@@ -252,7 +250,7 @@ impl Client<'_> {
     /// Sends a few requests at once, and returns the first grant.
     async fn acquire(
         &mut self,
-        secret: Secret,
+        secret: Ticket,
         name: &LockName,
         mode: LockMode,
         job: Option<&Record>,
@@ -286,7 +284,7 @@ impl Client<'_> {
     /// Holds a lock for a while, and checks that renewals report it.
     async fn hold(
         &mut self,
-        secret: Secret,
+        secret: Ticket,
         name: &LockName,
         token: Token,
         mut until: Duration,
@@ -313,7 +311,7 @@ impl Client<'_> {
     }
 
     /// Returns whether the lock is certainly released. Only a release by token may be abandoned.
-    async fn release(&mut self, secret: Secret, name: &LockName, token: Token) -> bool {
+    async fn release(&mut self, secret: Ticket, name: &LockName, token: Token) -> bool {
         let (token, copies) = self
             .rng
             .pick(&[(None, 1), (Some(token), 1), (Some(token), 3)]);

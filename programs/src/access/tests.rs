@@ -1,5 +1,6 @@
 //! Tests of reading the file of an access policy.
 
+use std::assert_matches;
 use std::fs;
 use std::num::NonZeroU32;
 
@@ -84,7 +85,7 @@ fn the_digest_of_a_policy_with_shared_roles_stays_the_same() {
 fn a_policy_without_an_identity_is_refused() {
     for text in ["", "# [[identity]]\n", "[role.a]\n'*' = ['lock']"] {
         let error = PolicyFile::parse(Path::new("a.toml"), text).expect_err(text);
-        assert!(matches!(error, PolicyFileError::Empty(_)), "{error}");
+        assert_matches!(error, PolicyFileError::Empty(_));
     }
 }
 

@@ -2,7 +2,8 @@
 
 use std::process::ExitCode;
 
-#[ctor::ctor]
+#[allow(unsafe_code, reason = "it needs nothing that Rust sets up for `main`")]
+#[ctor::ctor(unsafe)]
 fn before_main() {
     lockservice_programs::lockc::before_main();
 }

@@ -23,7 +23,7 @@ use crate::exit::{Exit, block_on, complain};
 use crate::output::answer;
 use crate::units;
 use lockservice::internals::administration::OtherCluster;
-use lockservice::internals::server::DataDirState;
+use lockservice::internals::restore::DataDirState;
 use lockservice::internals::server::MemberOptions;
 use lockservice::server::BindError;
 use lockservice::transport::Addr;

@@ -278,6 +278,8 @@ impl io::Write for Lines {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -288,7 +290,7 @@ mod tests {
     #[test]
     fn a_word_must_be_a_level_or_a_target_unless_a_level_covers_the_rest() {
         for text in ["warning", "verbose,tarpc=error", "lockd"] {
-            assert!(matches!(filter(text), Err(FilterError::UnknownWord(_))));
+            assert_matches!(filter(text), Err(FilterError::UnknownWord(_)));
         }
         let own = module_path!();
         for text in [

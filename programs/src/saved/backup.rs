@@ -3,16 +3,14 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::ROUNDING_SECONDS;
 use crate::records::Success;
 use lockservice::inspect::{LockInfo, LockMode};
 use lockservice::internals::record::split;
-use lockservice::internals::server::SavedHolder;
+use lockservice::internals::restore::{SavedHolder, saved_time_left};
 use lockservice::internals::service::AcquireAttributes;
 use lockservice::types::{ClientAddress, LockName, LockValue, SessionName, Token, UnixTime};
 
@@ -83,9 +81,8 @@ impl Backup {
     pub(super) fn into_locks(self, age: u64) -> SavedLocks {
         let mut retained = BTreeMap::<_, Vec<_>>::new();
         for saved in self.retained {
-            let left = saved.seconds_left.saturating_add(ROUNDING_SECONDS);
             let holder = SavedHolder {
-                left: Duration::from_secs(left.saturating_sub(age)),
+                left: saved_time_left(saved.seconds_left, age),
                 ..saved.into()
             };
             retained
@@ -161,8 +158,7 @@ impl From<Retained> for SavedHolder {
             since: UnixTime(saved.since),
             session_name: saved.session_name,
             address: saved.address,
-            // A retention must not end early.
-            left: Duration::from_secs(saved.seconds_left.saturating_add(1)),
+            left: saved_time_left(saved.seconds_left, 0),
         }
     }
 }

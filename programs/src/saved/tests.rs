@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::*;
 
 /// Users keep such files, so every later release must read this one.
@@ -64,7 +66,7 @@ fn a_file_that_is_cut_off_anywhere_is_refused() {
     for text in [EXPORT, BACKUP.trim_end()] {
         for (end, _) in text.char_indices().skip(1) {
             let parsed = parse(&text[..end], UnixTime(0));
-            assert!(matches!(parsed, Err(FormatError::CutOff)), "{parsed:?}");
+            assert_matches!(parsed, Err(FormatError::CutOff));
         }
     }
 }
@@ -115,7 +117,7 @@ fn a_backup_may_have_another_layout() {
 #[test]
 fn a_listing_is_no_source_of_a_restore() {
     let listing = SavedFile::parse(r#"{"locks": []}"#).expect("a valid file");
-    assert!(matches!(listing.into_state(), Err(FormatError::Undated)));
+    assert_matches!(listing.into_state(), Err(FormatError::Undated));
 }
 
 #[test]

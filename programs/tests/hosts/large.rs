@@ -1,5 +1,6 @@
 //! A network path that loses large packets, as a broken tunnel does.
 
+use std::assert_matches;
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::time::Instant;
@@ -45,7 +46,7 @@ pub(crate) fn packets() {
         let clerk = Lan::clerk().await;
         for name in &names {
             let answer = clerk.unlock(name).await;
-            assert!(matches!(answer, Ok(true)), "{name}: {answer:?}");
+            assert_matches!(answer, Ok(true), "{name}: {answer:?}");
         }
     });
 }

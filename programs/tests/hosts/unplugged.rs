@@ -2,6 +2,7 @@
 //!
 //! Its connections outlast the outage, so TCP delivers afterwards what was sent meanwhile.
 
+use std::assert_matches;
 use std::io::{BufRead as _, BufReader};
 use std::process::Child;
 use std::time::{Duration, Instant};
@@ -86,7 +87,7 @@ fn loses_nothing(lan: &Lan, host: Host, outage: Duration) {
         assert_eq!(printed(lockc(lan, job)), "ran\n");
     });
     let newcomer = printed(acquire(lan, host, "0s"));
-    assert!(matches!(&*newcomer, "409" | "503"), "held, but {newcomer}");
+    assert_matches!(&*newcomer, "409" | "503", "held, but {newcomer}");
     lan.wait_whole();
     assert_eq!(printed(lockc(lan, "lock flag")), "false\n");
     assert_eq!(printed(lockc(lan, job)), "");
@@ -110,7 +111,7 @@ pub(crate) fn pulled_cable() {
     }
     lan.set_carrier(Host::A, true);
     let newcomer = printed(acquire(&lan, Host::A, "1s"));
-    assert!(matches!(&*newcomer, "409" | "503"), "held, but {newcomer}");
+    assert_matches!(&*newcomer, "409" | "503", "held, but {newcomer}");
 }
 
 pub(crate) fn waiter_at_the_primary() {
@@ -131,7 +132,7 @@ fn grants_only_at_the_survivor(unplugged: Host, survivor: Host) {
     while_unplugged(&lan, unplugged, LONG_OUTAGE, || ());
     lan.wait_whole();
     let status = printed(stranded);
-    assert!(matches!(&*status, "410" | "503"), "held, but {status}");
+    assert_matches!(&*status, "410" | "503", "held, but {status}");
     let ended = served.try_wait().expect("it is our child");
     assert!(ended.is_none(), "the wait ended with {}", printed(served));
     release(holder);

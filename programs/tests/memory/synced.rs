@@ -1,5 +1,7 @@
 //! A snapshot transfer with little memory left.
 
+use std::assert_matches;
+
 use futures::future::join_all;
 use lockservice::Clerk;
 use lockservice::clerk::{CallError, Resource, Unavailable};
@@ -74,6 +76,6 @@ async fn churn(clerk: &Clerk, task: u32, count: u32, stop: &CancellationToken) {
         let name = name(task, number);
         assert_eq!(clerk.unlock(&name).await.ok(), Some(true), "{name}");
         let locked = clerk.lock(&name).await;
-        assert!(matches!(locked, Ok(true)), "{name}: {locked:?}");
+        assert_matches!(locked, Ok(true), "{name}: {locked:?}");
     }
 }

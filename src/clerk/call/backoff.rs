@@ -6,7 +6,6 @@
 
 use std::time::Duration;
 
-use backon::{BackoffBuilder as _, ConstantBuilder};
 use tokio::time::Instant;
 
 #[derive(Debug, Default)]
@@ -34,13 +33,7 @@ impl Backoff {
 
 /// Returns between half and all of `pause`, so that clerks which failed together drift apart.
 pub(in crate::clerk) fn jittered(pause: Duration) -> Duration {
-    let half = ConstantBuilder::new().with_delay(pause / 2);
-    half.with_jitter().build().next().unwrap_or(pause)
-}
-
-/// Returns one of 500,000 numbers. It comes from the jitter's generator, so one seed decides both.
-pub(super) fn random_number() -> usize {
-    jittered(Duration::from_secs(1)).subsec_micros() as usize
+    pause.mul_f64(f64::midpoint(1.0, fastrand::f64()))
 }
 
 #[cfg(test)]

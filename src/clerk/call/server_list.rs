@@ -21,7 +21,7 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::backoff::{jittered, random_number};
+use super::backoff::jittered;
 use super::connection::{Connection, Dialer, Live};
 use super::retry_policy::RedialDelays;
 use super::send_queue::SendQueue;
@@ -263,7 +263,7 @@ impl ServerList {
         let nearest = timed.iter().map(|(_, time)| *time).min()?;
         timed.retain(|(_, time)| *time <= nearest + NEAR_DIAL);
         let lot = if timed.len() > 1 {
-            *self.lot.get_or_init(random_number)
+            *self.lot.get_or_init(|| fastrand::usize(..))
         } else {
             0
         };

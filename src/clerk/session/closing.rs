@@ -102,7 +102,7 @@ impl LeasedSession {
             let shared = &session.shared;
             tokio::select! {
                 biased;
-                () = shared.closed() => {}
+                () = shared.calls_refused() => {}
                 () = session.close_when_reached() => return,
             }
             if shared.shutdown.has_reached(Phase::Closing) && !session.has_work() {

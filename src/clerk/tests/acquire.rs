@@ -1,5 +1,6 @@
 //! Acquiring owned locks. A failed or cancelled request leaves no queue entry behind.
 
+use std::assert_matches;
 use std::iter;
 use std::sync::atomic::AtomicUsize;
 
@@ -128,20 +129,11 @@ async fn no_permits_are_refused_before_anything_is_asked() {
     let pair = Pair::up().await;
     let clerk = pair.clerk().await;
     let refused = clerk.request("x").permits(0).acquire().await;
-    assert!(
-        matches!(refused, Err(AcquireError::NoPermits)),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(AcquireError::NoPermits));
     let refused = clerk.request("x").permits(0).try_acquire().await;
-    assert!(
-        matches!(refused, Err(AcquireError::NoPermits)),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(AcquireError::NoPermits));
     let refused = clerk.request_all(["x", "y"]).permits(0).acquire().await;
-    assert!(
-        matches!(refused, Err(AcquireError::NoPermits)),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(AcquireError::NoPermits));
     assert_eq!(acquires(&pair.a), []);
 }
 
@@ -198,10 +190,7 @@ async fn a_turn_that_does_not_come_in_time_is_given_up() {
     let limit = Duration::from_mins(1);
     let (guard, elapsed) = timed(clerk.request("x").timeout(limit).acquire()).await;
     let error = guard.expect_err("its turn did not come");
-    assert!(
-        matches!(error, AcquireError::TimedOut { after, .. } if after == limit),
-        "{error}"
-    );
+    assert_matches!(error, AcquireError::TimedOut { after, .. } if after == limit);
     assert!(is_about(elapsed, limit), "{elapsed:?}");
     sleep(SOON).await;
     assert_eq!(pair.a.released(), [0]);
@@ -308,7 +297,7 @@ async fn what_is_no_lock_name_is_not_asked_for() {
     let pair = Pair::up().await;
     let clerk = pair.clerk().await;
     let error = clerk.acquire("").await.expect_err("no name");
-    assert!(matches!(error, AcquireError::InvalidName(_)), "{error}");
+    assert_matches!(error, AcquireError::InvalidName(_));
     assert_eq!(pair.a.count(Kind::Open), 0);
 }
 
@@ -338,7 +327,7 @@ async fn a_grant_that_was_broken_before_it_was_heard_of_is_told() {
     let clerk = pair.clerk().await;
     pair.a.on_acquires([Ended]);
     let error = clerk.acquire("x").await.expect_err("broken");
-    assert!(matches!(error, AcquireError::Ended), "{error}");
+    assert_matches!(error, AcquireError::Ended);
 
     pair.a.on_acquires([Queued]);
     let is_broken = async {
@@ -348,7 +337,7 @@ async fn a_grant_that_was_broken_before_it_was_heard_of_is_told() {
         pair.a.break_lock(2);
     };
     let (request, ()) = tokio::join!(clerk.acquire("x"), is_broken);
-    assert!(matches!(request, Err(AcquireError::Ended)), "{request:?}");
+    assert_matches!(request, Err(AcquireError::Ended));
 }
 
 #[tokio::test(start_paused = true)]
@@ -370,7 +359,7 @@ async fn of_several_locks_all_are_given_back_when_one_is_not_granted() {
     pair.a
         .on_acquires([Granted(Token(1)), Granted(Token(2)), Ended]);
     let guards = clerk.acquire_all(["a", "b", "c"]).await;
-    assert!(matches!(guards, Err(AcquireError::Ended)), "{guards:?}");
+    assert_matches!(guards, Err(AcquireError::Ended));
     pair.a.was_asked_to(Kind::Release, 3).await;
     assert_eq!(released(&pair.a), [0, 1, 2]);
 }
@@ -392,10 +381,7 @@ async fn of_several_locks_none_is_granted_when_a_name_is_none() {
     let pair = Pair::up().await;
     let clerk = pair.clerk().await;
     let guards = clerk.acquire_all(["a", ""]).await;
-    assert!(
-        matches!(guards, Err(AcquireError::InvalidName(_))),
-        "{guards:?}"
-    );
+    assert_matches!(guards, Err(AcquireError::InvalidName(_)));
     assert_eq!(acquires(&pair.a), []);
 }
 
@@ -439,10 +425,7 @@ async fn the_time_of_several_locks_also_limits_how_long_an_answer_is_waited_for(
     let (guards, elapsed) = timed(request.acquire()).await;
     let error = guards.expect_err("nobody answers");
     let reason = reason(error);
-    assert!(
-        matches!(reason, Unavailable::Unanswered { after, .. } if after == limit),
-        "{reason}"
-    );
+    assert_matches!(reason, Unavailable::Unanswered { after, .. } if after == limit);
     assert!(is_about(elapsed, limit), "{elapsed:?}");
 }
 
@@ -478,7 +461,7 @@ async fn several_locks_are_not_waited_for_any_more_when_one_that_is_held_is_brok
     };
     let request = timeout(SOON, clerk.acquire_all(["a", "b"]));
     let (guards, ()) = tokio::join!(request, first_is_broken);
-    assert!(matches!(guards, Ok(Err(AcquireError::Ended))), "{guards:?}");
+    assert_matches!(guards, Ok(Err(AcquireError::Ended)));
     pair.a.was_asked_to(Kind::Release, 2).await;
     assert_eq!(released(&pair.a), [0, 1]);
 }
@@ -493,10 +476,7 @@ async fn of_several_locks_none_is_granted_when_the_session_of_the_first_is_lost(
     timeout(SOON, request.as_mut()).await.expect_err("it waits");
     pair.a.lose_the_leased_session();
     let guards = request.await;
-    assert!(
-        matches!(guards, Err(AcquireError::SessionLost)),
-        "{guards:?}"
-    );
+    assert_matches!(guards, Err(AcquireError::SessionLost));
 
     pair.a.on_acquires([Granted(Token(2))]);
     let first_is_lost = async {
@@ -505,10 +485,7 @@ async fn of_several_locks_none_is_granted_when_the_session_of_the_first_is_lost(
     };
     pair.a.on(Kind::Poll, Reply::Never);
     let (guards, ()) = tokio::join!(clerk.acquire_all(["a", "b"]), first_is_lost);
-    assert!(
-        matches!(guards, Err(AcquireError::SessionLost)),
-        "{guards:?}"
-    );
+    assert_matches!(guards, Err(AcquireError::SessionLost));
 }
 
 /// Counts how often it is polled.

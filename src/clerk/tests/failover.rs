@@ -1,5 +1,7 @@
 //! Which server the clerk asks, when, and over which connection.
 
+use std::assert_matches;
+
 use super::*;
 
 #[tokio::test(start_paused = true)]
@@ -248,6 +250,6 @@ async fn an_open_without_an_answer_is_repeated() {
     let pair = Pair::up().await;
     pair.a.on_others(Reply::HangUp);
     let _clerk = pair.clerk().await;
-    assert!(matches!(pair.a.asked()[0], Request::OpenSession { .. }));
+    assert_matches!(pair.a.asked()[0], Request::OpenSession { .. });
     assert_eq!(pair.a.asked()[0], pair.b.asked()[0]);
 }

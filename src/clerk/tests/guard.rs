@@ -1,5 +1,7 @@
 //! A guard: how long it is certain to hold its lock, and how it is lost or released.
 
+use std::assert_matches;
+
 use super::fake::Kind;
 use super::*;
 use crate::config::{LEASE, LEASE_MARGIN};
@@ -171,10 +173,7 @@ async fn a_session_that_the_servers_do_not_know_loses_its_guards() {
     assert!(is_about(elapsed, Duration::ZERO), "{elapsed:?}");
     assert_eq!(other.state(), GuardState::Lost);
     let error = other.release().await.expect_err("lost");
-    assert!(
-        matches!(error, ReleaseError::Lost(LossReason::SessionLost)),
-        "{error}"
-    );
+    assert_matches!(error, ReleaseError::Lost(LossReason::SessionLost));
 }
 
 #[tokio::test(start_paused = true)]
@@ -200,7 +199,7 @@ async fn a_guard_that_is_released_says_whether_it_was_held() {
     let guard = clerk.acquire("x").await.expect("granted");
     pair.a.on_releases(false);
     let error = guard.release().await.expect_err("not held");
-    assert!(matches!(error, ReleaseError::NotHeld), "{error}");
+    assert_matches!(error, ReleaseError::NotHeld);
     sleep(SOON).await;
     assert_eq!(pair.a.released(), [0, 2]);
 }
@@ -288,10 +287,7 @@ async fn a_release_that_no_server_answers_fails_and_goes_on_in_the_background() 
     let error = released.expect_err("nobody answers");
     assert!(error.may_have_happened(), "{error}");
     let reason = reason(error);
-    assert!(
-        matches!(reason, Unavailable::Unanswered { after, .. } if after == limit),
-        "{reason}"
-    );
+    assert_matches!(reason, Unavailable::Unanswered { after, .. } if after == limit);
     assert!(is_about(elapsed, limit), "{elapsed:?}");
     let before = pair.b.released().len();
     sleep(limit * 10).await;
@@ -312,7 +308,7 @@ async fn a_release_ends_with_the_lease() {
     pair.a.on_session(Reply::Never);
     pair.b.on_session(Reply::Never);
     let error = guard.release().await.expect_err("no reply");
-    assert!(matches!(error, ReleaseError::Unavailable { .. }), "{error}");
+    assert_matches!(error, ReleaseError::Unavailable { .. });
     assert!(error.was_held() && error.may_have_happened(), "{error}");
     assert!(start.elapsed() < lease * 5 / 4, "{:?}", start.elapsed());
 }

@@ -1,5 +1,7 @@
 //! Inspecting locks. The error of a read must not say that it "may have happened".
 
+use std::assert_matches;
+
 use super::*;
 use crate::inspect::samples::{free, lock, shared};
 use crate::service::LockInfo;
@@ -56,7 +58,7 @@ async fn what_is_no_lock_name_is_not_inspected() {
     let clerk = pair.clerk().await;
     let asked = pair.a.asked().len();
     let error = clerk.show("").await.expect_err("no name");
-    assert!(matches!(error, InspectError::InvalidName(_)), "{error}");
+    assert_matches!(error, InspectError::InvalidName(_));
     assert_eq!(pair.a.asked().len(), asked);
 }
 
@@ -66,7 +68,7 @@ async fn a_closed_clerk_inspects_nothing() {
     let clerk = pair.clerk().await;
     clerk.clone().close().await;
     let error = clerk.list("").await.expect_err("it is closed");
-    assert!(matches!(error, InspectError::Closed), "{error}");
+    assert_matches!(error, InspectError::Closed);
 }
 
 #[tokio::test(start_paused = true)]
@@ -129,15 +131,12 @@ async fn why_without_a_lock_name_or_an_answer_is_an_error() {
     let pair = Pair::up().await;
     let clerk = pair.clerk().await;
     let error = clerk.wait_graph("").await.expect_err("no name");
-    assert!(matches!(error, InspectError::InvalidName(_)), "{error}");
+    assert_matches!(error, InspectError::InvalidName(_));
     pair.a.on_others(Reply::Never);
     pair.b.on_others(Reply::Never);
     let error = clerk.wait_graph("a").await.expect_err("nobody answers");
-    assert!(
-        matches!(
-            error,
-            InspectError::Unavailable(Unavailable::Unanswered { .. })
-        ),
-        "{error}"
+    assert_matches!(
+        error,
+        InspectError::Unavailable(Unavailable::Unanswered { .. })
     );
 }

@@ -1,5 +1,7 @@
 //! A clerk that is created without a connection.
 
+use std::assert_matches;
+
 use super::*;
 use crate::suspension::tests::suspend;
 use crate::types::Lease;
@@ -27,7 +29,7 @@ async fn the_first_calls_connect_once_for_all() {
     let clerk = pair.builder().connect_lazily().expect("described well");
     let names: Vec<_> = (0..20).map(|n| n.to_string()).collect();
     for done in join_all(names.iter().map(|name| clerk.lock(name))).await {
-        assert!(matches!(done, Ok(true)), "{done:?}");
+        assert_matches!(done, Ok(true));
     }
     assert_eq!(opens(&pair.a.asked()), 1);
     sleep(TIME_TO_LIVE).await;
@@ -39,8 +41,9 @@ async fn the_first_calls_connect_once_for_all() {
     );
     clerk.close().await;
     let asked = pair.a.asked();
-    assert!(
-        matches!(asked.last(), Some(Request::CloseSession { .. })),
+    assert_matches!(
+        asked.last(),
+        Some(Request::CloseSession { .. }),
         "{asked:?}"
     );
 }
@@ -68,15 +71,12 @@ async fn a_first_call_in_vain_has_not_happened_and_the_next_one_connects() {
     let (done, elapsed) = timed(clerk.lock("x")).await;
     let error = done.expect_err("nobody listens");
     assert!(is_about(elapsed, TIMEOUT), "{elapsed:?}");
-    assert!(
-        matches!(
-            error,
-            CallError::Unavailable {
-                reason: Unavailable::Unanswered { .. },
-                ..
-            }
-        ),
-        "{error:?}"
+    assert_matches!(
+        error,
+        CallError::Unavailable {
+            reason: Unavailable::Unanswered { .. },
+            ..
+        }
     );
     assert!(!error.may_have_happened(), "{error}");
     assert!(error.to_string().contains("nobody listens"), "{error}");
@@ -84,10 +84,7 @@ async fn a_first_call_in_vain_has_not_happened_and_the_next_one_connects() {
     let (guard, elapsed) = timed(clerk.request("x").timeout(limit).acquire()).await;
     assert!(is_about(elapsed, limit), "{elapsed:?}");
     let reason = reason(guard.expect_err("nobody listens"));
-    assert!(
-        matches!(reason, Unavailable::Unanswered { after, .. } if after == limit),
-        "{reason}"
-    );
+    assert_matches!(reason, Unavailable::Unanswered { after, .. } if after == limit);
     pair.start(ServerId::B).await;
     assert!(clerk.lock("x").await.expect("answered"));
 }
@@ -100,15 +97,12 @@ async fn a_call_that_could_not_be_sent_has_not_happened() {
     pair.b.on_others(Reply::Never);
     let clerk = pair.builder().connect_lazily().expect("described well");
     let error = clerk.lock("x").await.expect_err("nobody answers");
-    assert!(
-        matches!(
-            error,
-            CallError::Unavailable {
-                reason: Unavailable::Unanswered { .. },
-                ..
-            }
-        ),
-        "{error:?}"
+    assert_matches!(
+        error,
+        CallError::Unavailable {
+            reason: Unavailable::Unanswered { .. },
+            ..
+        }
     );
     assert!(!error.may_have_happened(), "{error}");
     assert_eq!((pair.a.calls(), pair.b.calls()), (vec![], vec![]));
@@ -124,15 +118,12 @@ async fn a_call_that_waits_for_the_connection_of_another_has_its_own_time() {
     };
     let (first, (second, elapsed)) = tokio::join!(clerk.lock("x"), later);
     for done in [first, second] {
-        assert!(
-            matches!(
-                done,
-                Err(CallError::Unavailable {
-                    reason: Unavailable::Unanswered { .. },
-                    ..
-                })
-            ),
-            "{done:?}"
+        assert_matches!(
+            done,
+            Err(CallError::Unavailable {
+                reason: Unavailable::Unanswered { .. },
+                ..
+            })
         );
     }
     assert!(is_about(elapsed, TIMEOUT), "{elapsed:?}");
@@ -148,7 +139,7 @@ async fn a_clerk_that_is_closed_does_not_connect_any_more() {
     let done = clone.lock("x").await;
     assert_eq!(done, Err(CallError::Closed));
     let guard = clone.acquire("x").await;
-    assert!(matches!(guard, Err(AcquireError::Closed)), "{guard:?}");
+    assert_matches!(guard, Err(AcquireError::Closed));
     assert_eq!(pair.a.connections(), 0);
 }
 
@@ -166,11 +157,9 @@ async fn a_clerk_that_is_closed_while_it_connects_closes_its_session() {
     let (done, ()) = tokio::join!(clerk.lock("x"), closed);
     assert_eq!(done, Err(CallError::Closed));
     let asked = pair.a.asked();
-    assert!(
-        matches!(
-            asked[..],
-            [Request::OpenSession { .. }, Request::CloseSession { .. }]
-        ),
+    assert_matches!(
+        asked[..],
+        [Request::OpenSession { .. }, Request::CloseSession { .. }],
         "{asked:?}"
     );
 }

@@ -1,5 +1,7 @@
 //! A clerk backs off from servers that fail or are overloaded.
 
+use std::assert_matches;
+
 use super::fake::Kind;
 use super::*;
 use crate::config::LEASE;
@@ -24,7 +26,7 @@ async fn a_holder_dials_each_server_once_and_keeps_one_session() {
     pair.listening[0].abort();
     sleep(2 * LEASE).await;
     assert_eq!(guard.state(), GuardState::Held);
-    assert!(matches!(pair.b.asked()[0], Request::KeepAlive { .. }));
+    assert_matches!(pair.b.asked()[0], Request::KeepAlive { .. });
     assert_eq!((pair.a.connections(), pair.b.connections()), (1, 1));
 }
 
@@ -78,7 +80,7 @@ async fn servers_at_their_connection_limit_are_reported_at_once_and_not_redialle
     let network = Distant::new(&pair.network, |_, _| Duration::ZERO);
     let (clerk, elapsed) = timed(pair.builder().network(network.clone()).connect()).await;
     let reason = reason(clerk.expect_err("no room"));
-    assert!(matches!(reason, Unavailable::Overloaded { .. }), "{reason}");
+    assert_matches!(reason, Unavailable::Overloaded { .. });
     assert!(reason.to_string().contains("too many connections"));
     assert!(elapsed < SOON, "{elapsed:?}");
     sleep(TIME_TO_LIVE).await;

@@ -1,5 +1,7 @@
 //! The session without a lease, in which calls are numbered.
 
+use std::assert_matches;
+
 use super::*;
 
 #[tokio::test(start_paused = true)]
@@ -89,7 +91,7 @@ async fn a_call_that_may_have_happened_in_a_lost_session_is_not_repeated() {
     pair.a.on_calls([Reply::HangUp]);
     pair.b.lose_the_unleased_session();
     let error = clerk.lock("x").await.expect_err("it cannot be known");
-    assert!(matches!(error, CallError::SessionLost), "{error}");
+    assert_matches!(error, CallError::SessionLost);
     assert!(error.may_have_happened());
     assert!(clerk.lock("y").await.expect("the clerk goes on"));
     assert_eq!(
@@ -105,7 +107,7 @@ async fn a_call_that_another_server_still_has_is_not_repeated_in_a_new_session()
     pair.a.on_calls([Reply::Never]);
     pair.b.lose_the_unleased_session();
     let error = clerk.lock("x").await.expect_err("it cannot be known");
-    assert!(matches!(error, CallError::SessionLost), "{error}");
+    assert_matches!(error, CallError::SessionLost);
 }
 
 #[tokio::test(start_paused = true)]
@@ -135,7 +137,7 @@ async fn the_session_is_kept_alive_four_times_in_its_time_to_live() {
         .iter()
         .filter(|request| matches!(request, Request::KeepAlive { .. }));
     assert_eq!(keepalives.count(), 4);
-    assert!(matches!(asked.last(), Some(Request::KeepAlive { session: r, .. }) if *r == session));
+    assert_matches!(asked.last(), Some(Request::KeepAlive { session: r, .. }) if *r == session);
     drop(clerk);
 }
 
@@ -159,13 +161,13 @@ async fn the_last_clone_that_is_dropped_closes_its_session() {
     clone.lock("x").await.expect("answered");
     drop(clone);
     pair.a.was_asked(3).await;
-    assert!(matches!(
+    assert_matches!(
         pair.a.asked()[2],
         Request::CloseSession {
             session: SessionId(1),
             ..
         }
-    ));
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -178,7 +180,7 @@ async fn a_clerk_that_is_dropped_during_a_keepalive_closes_its_session_at_once()
     let start = Instant::now();
     drop(clerk);
     pair.a.was_asked(3).await;
-    assert!(matches!(pair.a.asked()[2], Request::CloseSession { .. }));
+    assert_matches!(pair.a.asked()[2], Request::CloseSession { .. });
     assert!(is_about(start.elapsed(), Duration::ZERO));
 }
 
@@ -188,10 +190,7 @@ async fn a_clerk_that_is_closed_has_closed_its_session_and_its_clones_are_closed
     let clerk = pair.clerk().await;
     let clone = clerk.clone();
     clerk.close().await;
-    assert!(matches!(
-        pair.a.asked().last(),
-        Some(Request::CloseSession { .. })
-    ));
+    assert_matches!(pair.a.asked().last(), Some(Request::CloseSession { .. }));
     let error = clone.lock("x").await.expect_err("closed");
     assert!(
         matches!(error, CallError::Closed) && !error.may_have_happened(),

@@ -1,5 +1,7 @@
 //! The session after a change of the servers' view: it compares its locks with theirs.
 
+use std::assert_matches;
+
 use super::fake::Kind;
 use super::*;
 use crate::config::LEASE;
@@ -290,7 +292,7 @@ async fn of_several_locks_one_that_is_lost_while_others_are_waited_for_is_told()
     };
     let request = clerk.acquire_all(["a", "b"]);
     let (guards, ()) = tokio::join!(request, the_first_is_lost);
-    assert!(matches!(guards, Err(AcquireError::Diverged)), "{guards:?}");
+    assert_matches!(guards, Err(AcquireError::Diverged));
     sleep(SOON).await;
     assert_eq!(released(&pair.a), [0, 1]);
 }

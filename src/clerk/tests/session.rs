@@ -1,5 +1,7 @@
 //! When a session begins and when it ends.
 
+use std::assert_matches;
+
 use super::fake::Kind;
 use super::*;
 use crate::config::LEASE;
@@ -24,7 +26,7 @@ async fn what_is_no_lease_is_refused() {
     for lease in [Duration::ZERO, Duration::from_millis(99), Duration::MAX] {
         let connected = pair.builder().lease(lease).connect().await;
         let error = connected.expect_err("no lease");
-        assert!(matches!(error, ConnectError::InvalidLease(_)), "{error}");
+        assert_matches!(error, ConnectError::InvalidLease(_));
     }
     assert_eq!(pair.a.asked(), []);
 }
@@ -42,10 +44,7 @@ async fn a_session_that_is_lost_wakes_its_waiters() {
     let requests = join_all(["x", "y", "z"].map(|name| clerk.acquire(name)));
     let ((requests, elapsed), ()) = tokio::join!(timed(requests), is_lost);
     for request in requests {
-        assert!(
-            matches!(request, Err(AcquireError::SessionLost)),
-            "{request:?}"
-        );
+        assert_matches!(request, Err(AcquireError::SessionLost));
     }
     assert!(is_about(elapsed, SOON), "{elapsed:?}");
     let guard = clerk.acquire("x").await.expect("in another session");
@@ -64,10 +63,7 @@ async fn a_session_that_expires_without_an_answer_wakes_its_waiters() {
         pair.b.on_session(Reply::Never);
     };
     let ((request, elapsed), ()) = tokio::join!(timed(clerk.acquire("x")), nobody_answers);
-    assert!(
-        matches!(request, Err(AcquireError::SessionLost)),
-        "{request:?}"
-    );
+    assert_matches!(request, Err(AcquireError::SessionLost));
     assert!(elapsed < LEASE * 5 / 4, "{elapsed:?}");
     pair.b.on_session(Reply::Yes);
     let _guard = clerk.acquire("x").await.expect("in another session");
@@ -102,10 +98,7 @@ async fn a_candidate_with_a_timeout_has_one_for_all_its_places_together() {
     let candidate = clerk.request("boss").timeout(LEASE).campaign();
     let ((leadership, elapsed), ()) = tokio::join!(timed(candidate), is_lost);
     let error = leadership.expect_err("others hold it all the time");
-    assert!(
-        matches!(error, AcquireError::TimedOut { after, .. } if after == LEASE),
-        "{error}"
-    );
+    assert_matches!(error, AcquireError::TimedOut { after, .. } if after == LEASE);
     assert!(is_about(elapsed, LEASE), "{elapsed:?}");
     assert_eq!(pair.a.count(Kind::Acquire), 2);
 }
@@ -181,9 +174,9 @@ async fn a_clerk_that_is_closed_loses_its_guards() {
     assert_eq!(closed_sessions(&pair.a), [1, 101]);
     assert_eq!(guard.lost().await, LossReason::Closed);
     let request = waiting.await.expect("no panic");
-    assert!(matches!(request, Err(AcquireError::Closed)), "{request:?}");
+    assert_matches!(request, Err(AcquireError::Closed));
     let request = clone.acquire("z").await;
-    assert!(matches!(request, Err(AcquireError::Closed)), "{request:?}");
+    assert_matches!(request, Err(AcquireError::Closed));
 }
 
 #[tokio::test(start_paused = true)]
@@ -210,7 +203,7 @@ async fn a_session_that_is_opened_while_the_clerk_is_closed_is_not_kept() {
         clerk.close().await;
     };
     let (request, ()) = tokio::join!(clone.acquire("x"), is_closed);
-    assert!(matches!(request, Err(AcquireError::Closed)), "{request:?}");
+    assert_matches!(request, Err(AcquireError::Closed));
     sleep(SOON).await;
     assert_eq!(closed_sessions(&pair.a), [1, 101]);
     assert_eq!(pair.a.count(Kind::Acquire), 0);

@@ -1,5 +1,7 @@
 //! Servers that are slow, distant or hung.
 
+use std::assert_matches;
+
 use super::fake::Kind;
 use super::*;
 use crate::config::{DIAL_TIMEOUT, LEASE, LEASE_MARGIN};
@@ -56,7 +58,7 @@ async fn a_distant_clerk_does_not_fail_over_to_another_cluster() {
     pair.a.on_every_call(Reply::Never);
     let locked = clerk.expect("valid options").lock("x").await;
     let reason = reason(locked.expect_err("a mix"));
-    assert!(matches!(reason, Unavailable::MixedClusters(_)), "{reason}");
+    assert_matches!(reason, Unavailable::MixedClusters(_));
 }
 
 #[tokio::test(start_paused = true)]

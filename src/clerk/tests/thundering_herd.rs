@@ -1,5 +1,7 @@
 //! A clerk at servers that a thundering herd has made slow or full.
 
+use std::assert_matches;
+
 use super::fake::Kind;
 use super::*;
 use crate::config::{DIAL_TIMEOUT, LEASE, RENEWALS_IN_LEASE, SPARE_PROBE_INTERVAL, SPARE_REDIALS};
@@ -26,7 +28,7 @@ async fn a_newcomer_asks_overloaded_servers_ever_more_seldom_and_is_told_why_it_
         fake.on(Kind::Open, Reply::No(Refusal::Overloaded(Resource::Calls)));
     }
     let reason = reason(clerk.acquire("x").await.expect_err("no room"));
-    assert!(matches!(reason, Unavailable::Overloaded { .. }), "{reason}");
+    assert_matches!(reason, Unavailable::Overloaded { .. });
     let asked = [pair.a.asked(), pair.b.asked()].concat().into_iter();
     let opens = asked.filter(|it| matches!(it, Request::OpenSession { terms: Some(_), .. }));
     let opens = opens.count();
@@ -61,7 +63,7 @@ async fn a_newcomer_is_refused_as_overloaded_while_another_server_is_silent() {
         .on_others(Reply::No(Refusal::Overloaded(Resource::Clients)));
     let (clerk, elapsed) = timed(pair.builder().connect()).await;
     let reason = reason(clerk.expect_err("no room"));
-    assert!(matches!(reason, Unavailable::Overloaded { .. }), "{reason}");
+    assert_matches!(reason, Unavailable::Overloaded { .. });
     assert!(is_about(elapsed, ATTEMPT_TIMEOUT), "{elapsed:?}");
 }
 
@@ -88,7 +90,7 @@ async fn the_session_is_closed_if_the_caller_leaves_while_the_list_is_checked() 
     let clerk = timeout(HEDGE_DELAY / 2, pair.builder().network(network).connect()).await;
     clerk.expect_err("it waits for the second server");
     timed(pair.a.was_asked(2)).await;
-    assert!(matches!(pair.a.asked()[1], Request::CloseSession { .. }));
+    assert_matches!(pair.a.asked()[1], Request::CloseSession { .. });
 }
 
 pub(super) async fn with_full_backup() -> Pair {

@@ -1,5 +1,7 @@
 //! What a call reports if the servers do not answer, or are at a limit.
 
+use std::assert_matches;
+
 use super::*;
 
 #[tokio::test(start_paused = true)]
@@ -46,7 +48,7 @@ async fn a_call_to_a_pair_that_is_down_has_not_happened() {
         let Some(AttemptError::Dial(reason)) = &server.last else {
             panic!("{report}")
         };
-        assert!(matches!(**reason, DialError::Refused(_)), "{report}");
+        assert_matches!(**reason, DialError::Refused(_), "{report}");
     }
 }
 
@@ -99,10 +101,7 @@ async fn a_call_that_only_waited_for_connections_has_not_happened() {
     };
     for server in report.servers() {
         assert!((2..8).contains(&server.attempts), "{report}");
-        assert!(
-            matches!(server.last, Some(AttemptError::NoConnection)),
-            "{report}"
-        );
+        assert_matches!(server.last, Some(AttemptError::NoConnection), "{report}");
     }
 }
 
@@ -140,10 +139,7 @@ async fn a_full_table_is_told_at_once() {
         pair.a.on_every_call(Reply::No(refusal));
         let (answer, elapsed) = timed(clerk.lock("x")).await;
         let reason = reason(answer.expect_err("overloaded"));
-        assert!(
-            matches!(reason, Unavailable::Overloaded { resource: of, .. } if of == resource),
-            "{reason}"
-        );
+        assert_matches!(reason, Unavailable::Overloaded { resource: of, .. } if of == resource);
         assert!(is_about(elapsed, Duration::ZERO), "{elapsed:?}");
         assert_eq!((pair.a.calls().len(), pair.b.calls().len()), (1, 0));
     }
@@ -190,7 +186,7 @@ async fn a_refusal_beside_a_try_that_may_still_be_executed_is_not_the_end() {
     pair.b
         .on_every_call(Reply::No(Refusal::Overloaded(Resource::Locks)));
     let (answer, elapsed) = timed(clerk.lock("x")).await;
-    assert!(matches!(answer, Ok(true)), "{answer:?}");
+    assert_matches!(answer, Ok(true));
     assert!(is_about(elapsed, HEDGE_DELAY * 2), "{elapsed:?}");
     assert_eq!((pair.a.calls().len(), pair.b.calls().len()), (1, 1));
 }
@@ -207,10 +203,7 @@ async fn a_call_whose_lost_session_cannot_be_replaced_is_told_at_once() {
     for (answer, elapsed) in join_all(calls.map(timed)).await {
         let resource = Resource::Clients;
         let reason = reason(answer.expect_err("overloaded"));
-        assert!(
-            matches!(reason, Unavailable::Overloaded { resource: of, .. } if of == resource),
-            "{reason}"
-        );
+        assert_matches!(reason, Unavailable::Overloaded { resource: of, .. } if of == resource);
         assert!(is_about(elapsed, Duration::ZERO), "{elapsed:?}");
     }
 }
@@ -233,10 +226,7 @@ async fn an_overload_after_a_try_that_may_have_happened_leaves_that_open() {
         panic!("not answered");
     };
     let a = &report.servers()[0];
-    assert!(
-        matches!(a.refused, Some(AttemptError::Refused(_))),
-        "{report}"
-    );
+    assert_matches!(a.refused, Some(AttemptError::Refused(_)), "{report}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,5 +1,7 @@
 //! Calls whose futures are not polled.
 
+use std::assert_matches;
+
 use futures::poll;
 
 use super::fake::Kind;
@@ -59,7 +61,7 @@ async fn a_waiter_leaves_the_queue_at_its_timeout_unpolled() {
     let mut request = clerk.request("x").timeout(LEASE).acquire().boxed();
     assert!(poll!(&mut request).is_pending());
     pair.a.was_asked_to(Kind::Release, 1).await;
-    assert!(matches!(request.await, Err(AcquireError::TimedOut { .. })));
+    assert_matches!(request.await, Err(AcquireError::TimedOut { .. }));
 }
 
 #[tokio::test(start_paused = true)]

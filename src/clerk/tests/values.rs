@@ -1,5 +1,7 @@
 //! Values and weights.
 
+use std::assert_matches;
+
 use super::*;
 use crate::testkit;
 
@@ -18,7 +20,7 @@ async fn a_holder_publishes_a_value_and_takes_several_permits() {
     assert_eq!(holder().await.value.as_deref(), Some("a"));
     guard.set_value("b").await.expect("held");
     let refused = guard.set_value("c".repeat(1_025)).await;
-    assert!(matches!(refused, Err(ReleaseError::InvalidValue(_))));
+    assert_matches!(refused, Err(ReleaseError::InvalidValue(_)));
     let entry = holder().await;
     assert_eq!(
         (entry.value.as_deref(), entry.token),
@@ -36,7 +38,7 @@ async fn a_holder_publishes_a_value_and_takes_several_permits() {
         );
     }
     let refused = request().value("c".repeat(1_025)).campaign().await;
-    assert!(matches!(refused, Err(AcquireError::InvalidValue(_))));
+    assert_matches!(refused, Err(AcquireError::InvalidValue(_)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -46,8 +48,5 @@ async fn a_campaign_ends_if_no_server_speaks_its_protocol() {
     pair.b.speak_another_protocol();
     let clerk = pair.builder().connect_lazily().expect("valid options");
     let ended = timeout(Duration::from_mins(1), clerk.campaign("x")).await;
-    assert!(
-        matches!(ended, Ok(Err(AcquireError::Unavailable(_)))),
-        "{ended:?}"
-    );
+    assert_matches!(ended, Ok(Err(AcquireError::Unavailable(_))));
 }

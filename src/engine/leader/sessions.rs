@@ -84,7 +84,7 @@ impl<T> Leader<T> {
             Some(lease) => self.leases.renew(session, lease, now),
             None => self.last_seen.note_known(session, now),
         };
-        is_known.then_some(()).ok_or(Refusal::NotReady)
+        is_known.ok_or(Refusal::NotReady)
     }
 
     /// Renews a session whose call may have made it a waiter or a holder. Returns false if the call

@@ -209,7 +209,7 @@ impl DataHealth {
 fn advised(problem: &str) -> String {
     format!(
         "the member's data would not survive a restart: {problem}. Its memory may be the last \
-         copy, so run `lockc backup` now, and restart no server. See \"Lost or damaged files\" in \
-         the manual"
+         copy, so run `lockc backup FILE` now, and restart no server. See \"Lost or damaged \
+         files\" in the manual"
     )
 }

@@ -49,7 +49,7 @@ use std::time::SystemTime;
 
 use tokio::task::spawn_blocking;
 
-pub(crate) use self::change::{Change, LogEntry, LogPosition, Recovered};
+pub(crate) use self::change::{Change, LogEntry, Position, Recovered};
 pub(crate) use self::data_dir::DataDir;
 pub(crate) use self::error::DiskError;
 pub(crate) use self::identity::{DiskId, Format, Identity};

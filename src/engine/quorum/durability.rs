@@ -128,7 +128,7 @@ impl Stored {
             vote: log.vote.map(|vote| decode(&vote)).transpose()?,
             has_stale_membership: both.is_some_and(|(it, log)| it.membership.voters != log.voters),
             snapshot: snapshot.and_then(|it| it.last),
-            entries: log.entries.iter().map(|entry| entry.at.into()).collect(),
+            entries: log.entries.iter().map(|entry| entry.at).collect(),
         })
     }
 
@@ -163,7 +163,7 @@ impl Installation {
     /// Returns the installation that is pending on `disk`, if there is one.
     #[must_use]
     pub fn pending_on(disk: &SimulatedDisk) -> Option<Self> {
-        let last = Position::from(disk.unpublished_snapshot()?);
+        let last = disk.unpublished_snapshot()?;
         let stored = Stored::read(disk).ok()?;
         // A snapshot that the member has built itself ends within what it has.
         (!stored.covers(last)).then(|| Self {

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+pub(super) use super::disk::Position;
 use super::entry::Membership;
 use crate::service::{Answer, Answers, Detailed, Refusal, Request, kinds, relays};
 use crate::types::{MemberId, Term};
@@ -37,15 +38,6 @@ relays!(ConsensusRequest, ConsensusResponse);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("the member is not ready")]
 pub(super) struct Unanswered;
-
-/// The position of an entry in the log.
-#[derive(
-    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
-)]
-pub(super) struct Position {
-    pub(super) term: Term,
-    pub(super) index: u64,
-}
 
 /// A vote for a candidate, and whether a majority has elected it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -247,7 +247,7 @@ impl Consensus {
 
     /// Refuses a call that would only queue behind a stalled disk.
     fn check_disk(&self) -> Result<(), Unanswered> {
-        (!self.is_stalled()).then_some(()).ok_or(Unanswered)
+        (!self.is_stalled()).ok_or(Unanswered)
     }
 
     /// The latencies of the disk, and of the connections to the others in `membership`.
@@ -394,10 +394,10 @@ impl Consensus {
     ) -> Result<Installed, Unanswered> {
         // openraft would panic at a snapshot of a later term than its sender's. No correct leader
         // sends one, but a faulty peer must not stop this member.
-        if file.at().term > leader.term.0 {
+        if file.at().term > leader.term {
             return Err(Unanswered);
         }
-        self.truncate_conflict(leader, file.at().into()).await?;
+        self.truncate_conflict(leader, file.at()).await?;
         let snapshot = snapshot_of(file).map_err(|_| Unanswered)?;
         let installed = self.raft.install_full_snapshot(leader.into(), snapshot);
         let installed = installed.await.map_err(|_| Unanswered)?;

@@ -239,7 +239,7 @@ impl PendingRestore {
 /// Writes a log that continues the first snapshot, with the vote of that snapshot's term.
 fn begin_log(dir: &RestoreDir, me: MemberId) -> Result<(), DiskError> {
     let (mut wal, _) = Wal::open(dir.disk(), dir.identity(), None, SEGMENT_BYTES)?;
-    wal.write(&[Change::Vote(first_vote(me)), Change::Purge(FIRST.into())])?;
+    wal.write(&[Change::Vote(first_vote(me)), Change::Purge(FIRST)])?;
     wal.tidy()
 }
 
@@ -255,5 +255,5 @@ fn first_vote(me: MemberId) -> Bytes {
 
 /// Whether the log of the member `me` is still as a restore has written it.
 pub(super) fn has_never_served(log: &Recovered, me: MemberId) -> bool {
-    log.purged == Some(FIRST.into()) && log.vote == Some(first_vote(me))
+    log.purged == Some(FIRST) && log.vote == Some(first_vote(me))
 }

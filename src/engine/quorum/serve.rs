@@ -144,7 +144,7 @@ enum Written {
 
 fn begin(snapshots: &SnapshotStore, meta: &SnapshotMeta) -> io::Result<SnapshotWriter> {
     let header = postcard::to_vec(meta).map_err(io::Error::other)?;
-    Ok(snapshots.begin(meta.last.unwrap_or_default().into(), &header)?)
+    Ok(snapshots.begin(meta.last.unwrap_or_default(), &header)?)
 }
 
 impl super::protocol::Consensus for MemberRpc {

@@ -14,7 +14,7 @@ pub(super) fn write(
     meta: &SnapshotMeta,
     mut state: Snapshot,
 ) -> Result<SnapshotFile, DiskError> {
-    let at = meta.last.unwrap_or_default().into();
+    let at = meta.last.unwrap_or_default();
     let header = postcard::to_vec(meta).expect("memory takes everything");
     let mut file = snapshots.begin(at, &header)?;
     while let Some(chunk) = state.next_chunk(MAX_PAYLOAD_BYTES) {

@@ -1,5 +1,6 @@
 //! Tests of snapshots: cutting them into chunks, and building machines from these.
 
+use std::assert_matches;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
@@ -208,10 +209,7 @@ fn a_changed_chunk_is_refused() {
         error(|chunk| chunk.header.op = OpNumber(3)),
         error(|chunk| chunk.header.clock = UnixTime(3)),
     ] {
-        assert!(
-            matches!(corrupt, SnapshotError::Corrupt { .. }),
-            "{corrupt}"
-        );
+        assert_matches!(corrupt, SnapshotError::Corrupt { .. });
     }
     for malformed in [
         error(|chunk| chunk.locks.push(chunk.locks[0].clone())),
@@ -285,10 +283,7 @@ fn a_long_queue_is_cut_into_chunks() {
     let refused = SnapshotReceiver::new()
         .add(chunk)
         .expect_err("it was tampered with");
-    assert!(
-        matches!(refused, SnapshotError::Corrupt { .. }),
-        "{refused}"
-    );
+    assert_matches!(refused, SnapshotError::Corrupt { .. });
 }
 
 #[test]

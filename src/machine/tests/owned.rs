@@ -5,6 +5,8 @@ mod listing;
 mod notifications;
 mod replicas;
 
+use std::assert_matches;
+
 use super::*;
 use crate::config::{LOCKS_LISTED, MAX_BROKEN};
 use crate::service::{Cursor, HoldingState, LockMode, Resource};
@@ -117,7 +119,7 @@ fn the_first_waiter_is_served_first() {
     let (mut machine, mut alice, mut bob) = two();
     let mut carol = TestSession::open(&mut machine, ClientId::from_u128(3));
     let (first, granted) = alice.acquire(&mut machine, "job", WAITS);
-    assert!(matches!(granted, Acquired::Granted(_)), "{granted:?}");
+    assert_matches!(granted, Acquired::Granted(_));
     let (second, queued) = bob.acquire(&mut machine, "job", WAITS);
     let (third, _) = carol.acquire(&mut machine, "job", WAITS);
     assert_eq!(queued, Acquired::Queued);
@@ -160,7 +162,7 @@ fn shared_holders_are_grouped_and_do_not_starve_an_exclusive_waiter() {
     let (mut machine, mut alice, mut bob) = two();
     let (reads, _) = alice.acquire(&mut machine, "file", SHARES);
     let (reads_too, granted) = bob.acquire(&mut machine, "file", SHARES);
-    assert!(matches!(granted, Acquired::Granted(_)), "{granted:?}");
+    assert_matches!(granted, Acquired::Granted(_));
     let (writes, _) = bob.acquire(&mut machine, "file", WAITS);
     let (later, queued) = alice.acquire(&mut machine, "file", SHARES);
     let (latest, _) = bob.acquire(&mut machine, "file", SHARES);
@@ -182,7 +184,7 @@ fn a_lock_has_at_most_as_many_holders_as_permits_and_each_release_grants_one() {
     let (mut machine, mut alice, mut bob) = two();
     let (first, _) = alice.acquire(&mut machine, "pool", permits(2));
     let (second, granted) = bob.acquire(&mut machine, "pool", permits(2));
-    assert!(matches!(granted, Acquired::Granted(_)), "{granted:?}");
+    assert_matches!(granted, Acquired::Granted(_));
     let (third, queued) = alice.acquire(&mut machine, "pool", permits(2));
     assert_eq!(queued, Acquired::Queued);
     let tries = AcquireOptions {
@@ -205,7 +207,7 @@ fn the_smallest_number_of_permits_applies_and_no_waiter_is_passed_over() {
     let (mut machine, mut alice, mut bob) = two();
     let (few, _) = alice.acquire(&mut machine, "pool", permits(2));
     let (many, granted) = bob.acquire(&mut machine, "pool", permits(9));
-    assert!(matches!(granted, Acquired::Granted(_)), "{granted:?}");
+    assert_matches!(granted, Acquired::Granted(_));
     for options in [permits(9), SHARES] {
         let tries = AcquireOptions {
             waits: false,
@@ -239,7 +241,7 @@ fn when_the_holder_with_the_smallest_limit_leaves_the_next_smallest_applies() {
     assert!(bob.release(&mut machine, least));
     for _ in 0..2 {
         let (_, granted) = bob.acquire(&mut machine, "pool", permits(9));
-        assert!(matches!(granted, Acquired::Granted(_)), "{granted:?}");
+        assert_matches!(granted, Acquired::Granted(_));
     }
     let (_, fifth) = bob.acquire(&mut machine, "pool", permits(9));
     assert_eq!(
@@ -466,7 +468,7 @@ fn a_try_gets_a_shared_lock_unless_another_session_waits() {
     let (mut machine, mut alice, mut bob) = two();
     alice.acquire(&mut machine, "file", SHARES);
     let (_, granted) = bob.acquire(&mut machine, "file", tries_to_share);
-    assert!(matches!(granted, Acquired::Granted(_)), "{granted:?}");
+    assert_matches!(granted, Acquired::Granted(_));
     bob.acquire(&mut machine, "file", WAITS);
     let (_, held) = alice.acquire(&mut machine, "file", tries_to_share);
     assert_eq!(held, Acquired::Held);

@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -176,7 +177,7 @@ async fn messages_beyond_the_limit_wait_for_a_response_or_a_cancellation() {
     // A response that was sent before the cancellation arrived must reach no other caller.
     link.respond(id, LockServiceResponse::Lock(Ok(false))).await;
     let (id, last) = link.message().await;
-    assert!(matches!(last, LockServiceRequest::Lock { name, .. } if name == "last"));
+    assert_matches!(last, LockServiceRequest::Lock { name, .. } if name == "last");
     link.respond(id, LockServiceResponse::Lock(Ok(true))).await;
     assert_eq!(calls.remove(3).await.expect("no panic"), Ok(LOCKED));
 }

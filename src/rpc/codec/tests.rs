@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::*;
 
 type Requests = Codec<ClientMessage<String>, Response<String>>;
@@ -70,7 +72,7 @@ fn a_malicious_length_reserves_no_memory() {
     let mut received = BytesMut::from(&[0, 0, 0xff, 0xff, 0][..]);
     let before = received.capacity();
     let decoded = Requests::new(64 * 1024).decode(&mut received);
-    assert!(matches!(decoded, Ok(None)), "{decoded:?}");
+    assert_matches!(decoded, Ok(None));
     assert_eq!(received.capacity(), before);
 }
 
@@ -82,7 +84,7 @@ fn the_maximum_size_of_a_frame_is_inclusive() {
         .to_be_bytes();
     let frame = [&head[..], &body[..]].concat();
     let decode = |max| Requests::new(max).decode(&mut BytesMut::from(&frame[..]));
-    assert!(matches!(decode(body.len()), Ok(Some(_))));
+    assert_matches!(decode(body.len()), Ok(Some(_)));
     decode(body.len() - 1).expect_err("refused");
 }
 

@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -43,7 +44,7 @@ async fn a_handler_that_panics_returns_an_error_and_disturbs_no_other_call() {
     let call = |n| client.call(context::current(), n);
     let (before, panicked, after) = tokio::join!(call(12), call(13), call(14));
     assert_eq!((before.ok(), after.ok()), (Some(12), Some(14)));
-    assert!(matches!(panicked, Err(RpcError::Server(_))), "{panicked:?}");
+    assert_matches!(panicked, Err(RpcError::Server(_)));
     assert_eq!(call(15).await.ok(), Some(15));
 }
 

@@ -10,15 +10,16 @@ use tarpc::trace;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
 
+use super::GatewayClient;
 use super::acquire::Acquisition;
+use super::session::closing;
 use super::session::{GatewayError, GatewaySession, open};
-use super::{GatewayClient, Secret};
 use crate::config::{CALL_TIMEOUT, RETRY_DELAY_MAX};
 use crate::server::rpc::ClientHandler;
 use crate::service::{
     AcquireAttributes, LockMode, Record, Refusal, RequestHandler as _, SessionTerms,
 };
-use crate::types::{LockName, Token};
+use crate::types::{LockName, Ticket, Token};
 
 /// Sending on it keeps a new session open. Dropping it closes the session.
 type Keep = oneshot::Sender<()>;
@@ -42,7 +43,7 @@ impl GatewayClient {
         attributes: &AcquireAttributes,
         wait: Duration,
         job: Option<&Record>,
-    ) -> Result<(Secret, Token), GatewayError> {
+    ) -> Result<(Ticket, Token), GatewayError> {
         let acquisition = Acquisition::admit(self, name, mode, attributes, wait)?;
         let obstacle = acquisition.obstacle(false).await?;
         self.check_due(job).await?;
@@ -81,7 +82,7 @@ impl GatewayClient {
 async fn own_session(
     handler: ClientHandler,
     terms: SessionTerms,
-    tell: oneshot::Sender<Result<(Secret, Keep), Refusal>>,
+    tell: oneshot::Sender<Result<(Ticket, Keep), Refusal>>,
     _handing_over: watch::Receiver<bool>,
 ) {
     let send = |request| handler.handle(trace::Context::default(), request);
@@ -92,7 +93,7 @@ async fn own_session(
         return;
     };
     let closing = async {
-        while send(secret.close()).await.is_err() {
+        while send(closing(secret)).await.is_err() {
             sleep(RETRY_DELAY_MAX).await;
         }
     };

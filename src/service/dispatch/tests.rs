@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -336,6 +337,6 @@ fn an_invalid_name_does_not_reach_the_handler() {
         name: String::new(),
     };
     let (requests, answer) = exchange(lock, Ok(Answer::Call(true)));
-    assert!(matches!(answer, Err(Refusal::InvalidName(_))), "{answer:?}");
+    assert_matches!(answer, Err(Refusal::InvalidName(_)));
     assert_eq!(requests, []);
 }

@@ -1,5 +1,6 @@
 //! Any one of several locks.
 
+use std::assert_matches;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -34,7 +35,7 @@ async fn a_request_takes_the_first_free_name_or_gives_up_without_a_trace() {
         assert!(!tried.is_acquired(), "{tried:?}");
         let waited = request.queue_timeout(Duration::from_millis(50)).acquire();
         let error = waited.await.expect_err("both are held");
-        assert!(matches!(error, AcquireError::TimedOut { .. }), "{error}");
+        assert_matches!(error, AcquireError::TimedOut { .. });
         for name in ["a", "b"] {
             let lock = clerk.show(name).await.expect("an answer");
             assert_eq!(lock.waiters, 0);

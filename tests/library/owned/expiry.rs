@@ -1,5 +1,6 @@
 //! Leases and retentions end on time, whatever happens to the leader.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use lockservice::inspect::LockMode;
@@ -43,7 +44,7 @@ async fn hold(server: &LockServiceClient, lease: Duration) -> CallId {
     };
     let acquired = server.acquire(without_deadline(), id, "job".to_owned(), options);
     let acquired = acquired.await.expect("a reply");
-    assert!(matches!(acquired, Ok(Acquired::Granted(_))), "{acquired:?}");
+    assert_matches!(acquired, Ok(Acquired::Granted(_)));
     id
 }
 

@@ -1,5 +1,6 @@
 //! Inspection of locks: listings, wait-for graphs and changes.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use lockservice::testkit::wait_within;
@@ -167,10 +168,7 @@ async fn who_holds_a_lock_and_who_waits_is_shown_with_a_name_and_an_address() {
             "{shown:?}"
         );
         let refused = connect(&"x".repeat(257)).await;
-        assert!(
-            matches!(refused, Err(ConnectError::InvalidName(_))),
-            "{refused:?}"
-        );
+        assert_matches!(refused, Err(ConnectError::InvalidName(_)));
         drop((held, waits));
     }
 }
@@ -221,10 +219,7 @@ async fn a_watch_tells_what_changes_also_across_a_failover() {
         let [granted] = &seen[..] else {
             panic!("{seen:?}")
         };
-        assert!(
-            matches!(granted.event, LockEvent::Granted(_)),
-            "{granted:?}"
-        );
+        assert_matches!(granted.event, LockEvent::Granted(_), "{granted:?}");
         assert_eq!(of_holder(granted), ("a/1", Some(first.token())));
 
         replicas.kill_leader().await;
@@ -235,7 +230,7 @@ async fn a_watch_tells_what_changes_also_across_a_failover() {
         let [ended] = &seen[..] else {
             panic!("{seen:?}")
         };
-        assert!(matches!(ended.event, LockEvent::Ended(_)), "{ended:?}");
+        assert_matches!(ended.event, LockEvent::Ended(_), "{ended:?}");
         assert_eq!(of_holder(ended), ("a/1", Some(token)));
     }
 }

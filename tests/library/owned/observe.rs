@@ -1,5 +1,6 @@
 //! What observers and watchers are told.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures::future::try_join_all;
@@ -74,7 +75,7 @@ async fn an_observer_follows_tokens_and_values_through_a_handover_and_a_failover
         assert_eq!(last, Some(Err(InspectError::Closed)));
         assert_eq!(observation.next().await, None);
         let invalid: Vec<_> = rival.observe("").collect().await;
-        assert!(matches!(invalid[..], [Err(InspectError::InvalidName(_))]));
+        assert_matches!(invalid[..], [Err(InspectError::InvalidName(_))]);
     }
 }
 
@@ -91,10 +92,7 @@ async fn an_observer_reports_lost_contact_and_then_the_same_holders_again() {
         replicas.stop_all();
         let stopped = Instant::now();
         let lost = timeout(LONG, observation.next()).await.expect("in time");
-        assert!(
-            matches!(lost, Some(Err(InspectError::Unavailable(_)))),
-            "{lost:?}"
-        );
+        assert_matches!(lost, Some(Err(InspectError::Unavailable(_))));
         assert_eq!(stopped.elapsed(), TIMEOUT + Duration::from_secs(2));
         for server in replicas.servers().clone().ids() {
             replicas.wake(server);

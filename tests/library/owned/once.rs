@@ -1,5 +1,6 @@
 //! Jobs that succeed once for each key or period.
 
+use std::assert_matches;
 use std::cell::Cell;
 use std::str::FromStr as _;
 use std::time::{Duration, UNIX_EPOCH};
@@ -147,6 +148,6 @@ async fn a_record_ends_by_itself_but_no_waiter_misses_it() {
         assert_eq!(clerk.list("job/").await.expect("an answer"), []);
         drop(second);
         let late = late.await.expect("no panic");
-        assert!(matches!(late, Ok(Once::Done)), "{late:?}");
+        assert_matches!(late, Ok(Once::Done));
     }
 }

@@ -1,5 +1,7 @@
 //! A job's success is recorded and found, whatever happens after the job has ended.
 
+use std::assert_matches;
+
 use lockservice::internals::config::LEASE;
 use lockservice::testkit::{Cluster, ClusterOptions, wait_within};
 use lockservice::{Clerk, GuardState, LossReason, Once, OnceError, OnceGuard};
@@ -112,7 +114,7 @@ async fn a_waiter_whose_time_ends_behind_another_key_finds_the_success_of_its_ow
         has_waiters(&clerk, "job", 2).await;
         running.succeed().await.expect("it is held");
         let found = waiter.await.expect("no panic");
-        assert!(matches!(found, Ok(Once::Done)), "{found:?}");
+        assert_matches!(found, Ok(Once::Done));
         assert_took(begun.elapsed(), LEASE, CALLS);
     }
 }

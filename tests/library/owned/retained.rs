@@ -1,5 +1,6 @@
 //! Locks that are retained for a time, also after their holders have gone.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use lockservice::ReleaseError;
@@ -63,10 +64,7 @@ async fn a_guard_holds_its_lock_also_when_the_time_is_over_or_taken_back() {
         let bob = replicas.clerk(LONG).await;
         let guard = alice.acquire("job").await.expect("it is free");
         let too_long = guard.retain(Retention::MAX + Duration::from_secs(1)).await;
-        assert!(
-            matches!(too_long, Err(ReleaseError::TooLong(_))),
-            "{too_long:?}"
-        );
+        assert_matches!(too_long, Err(ReleaseError::TooLong(_)));
         let short = guard.retain(Duration::from_millis(1)).await;
         short.expect("it is held");
         wait_within("its time is over", LONG, async || {

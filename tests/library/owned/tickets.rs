@@ -1,5 +1,6 @@
 //! Locks that one clerk acquires, and others renew, resume and release.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use lockservice::testkit::wait_within;
@@ -69,9 +70,9 @@ async fn a_request_without_a_ticket_leaves_nothing() {
         assert!(!tried.expect("an answer").is_acquired());
         let short = bob.request("job").queue_timeout(Duration::from_millis(50));
         let error = short.acquire_ticket(HOUR).await.expect_err("it is held");
-        assert!(matches!(error, AcquireError::TimedOut { .. }), "{error}");
+        assert_matches!(error, AcquireError::TimedOut { .. });
         let error = bob.acquire_ticket("job", 2 * HOUR).await.expect_err("long");
-        assert!(matches!(error, AcquireError::InvalidLease(_)), "{error}");
+        assert_matches!(error, AcquireError::InvalidLease(_));
         has_waiters(&alice, "job", 0).await;
 
         let closed = replicas.clerk(LONG).await;

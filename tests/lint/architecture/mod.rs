@@ -331,6 +331,8 @@ const ARROWS: [(&str, &[&str]); 25] = [
             "user_file",
             "settings",
             "administration",
+            "record",
+            "restore",
             "types",
             "config",
             "service",

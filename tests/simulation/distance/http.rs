@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use lockservice::inspect::LockMode;
-use lockservice::internals::server::{GatewayClient, GatewayError, GatewaySession, Grant, Secret};
+use lockservice::internals::server::{GatewayClient, GatewayError, GatewaySession, Grant};
 use lockservice::internals::service::AcquireAttributes;
 use lockservice::protocol::SessionTerms;
-use lockservice::types::{Lease, LockName, Token};
+use lockservice::types::{Lease, LockName, Ticket, Token};
 use turmoil::Result;
 
 use super::{Cluster, Conditions, SECOND, pass, scenario, within};
@@ -19,7 +19,7 @@ const MINUTE: Duration = Duration::from_mins(1);
 /// A session whose requests go to a follower.
 struct Session<'a> {
     cluster: &'a Cluster,
-    secret: Secret,
+    secret: Ticket,
 }
 
 async fn send<T, F>(cluster: &Cluster, request: impl FnOnce(GatewayClient) -> F) -> Result<T>

@@ -3,6 +3,7 @@
 //! Each session makes the requests of a clerk: it acquires a lock, renews and polls. At the new
 //! leader it renews, reads what it holds, and continues.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -119,7 +120,7 @@ impl Session {
             };
             server.acquire(without_deadline(), call, format!("fleet/{number}"), options)
         });
-        assert!(matches!(acquired.await, Some(Acquired::Granted(_))));
+        assert_matches!(acquired.await, Some(Acquired::Granted(_)));
         let lease = terms.lease.duration();
         let session = Self { client, id, lease };
         tokio::spawn(session.run(server, Revision::default(), opened.view));

@@ -1,5 +1,7 @@
 //! The sweep's client for HTTP, and for the status page.
 
+use std::assert_matches;
+
 use lockservice_test_support::http::{Connection, Request};
 use serde_json::Value;
 use uuid::Uuid;
@@ -15,7 +17,7 @@ async fn call(connection: &mut Connection, line: &str, session: &str) -> Value {
         secret => Request::new(line).session(secret),
     };
     let response = connection.ask(request).await.expect(line);
-    assert!(matches!(response.status, 200..300), "{line}: {response:?}");
+    assert_matches!(response.status, 200..300, "{line}: {response:?}");
     response.json()
 }
 

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use clap::CommandFactory as _;
 
 use super::*;
@@ -29,7 +31,7 @@ fn options_stand_before_or_after_the_command() {
         let cli = parse(line).expect("it parses");
         assert_eq!(cli.cluster.servers.to_string(), "a:1,b:2");
         assert_eq!(cli.timeout, Some(Duration::from_secs(2)));
-        assert!(matches!(cli.command, Command::Lock { name } if name.as_str() == "x"));
+        assert_matches!(cli.command, Command::Lock { name } if name.as_str() == "x");
     }
 }
 
@@ -110,7 +112,7 @@ fn help(line: &str) -> String {
 #[test]
 fn a_name_may_begin_with_a_hyphen() {
     let cli = parse("lockc unlock -- -x").expect("it parses");
-    assert!(matches!(cli.command, Command::Unlock { name } if name.as_str() == "-x"));
+    assert_matches!(cli.command, Command::Unlock { name } if name.as_str() == "-x");
 }
 
 #[test]

@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 
@@ -128,7 +129,7 @@ async fn an_error_is_one_line_whatever_it_says() {
 async fn an_input_that_cannot_be_read_is_an_error() {
     let write = async |_| Ok(());
     let ended = run(broken(), write, async |_| Ok::<_, Infallible>(true)).await;
-    assert!(matches!(ended, Err(ShellError::Input(_))), "{ended:?}");
+    assert_matches!(ended, Err(ShellError::Input(_)));
 }
 
 #[tokio::test]
@@ -147,11 +148,11 @@ async fn what_has_changed_is_told_when_its_answer_cannot_be_written() {
         let expected = format!("{what}, but the answer could not be written: broken pipe");
         assert_eq!(ended, expected);
         let ended = failed(line, false).await;
-        assert!(matches!(ended, ShellError::Output(_)), "{ended}");
+        assert_matches!(ended, ShellError::Output(_));
     }
     // A release is not reported as a change, because the shell releases its locks on exit anyway.
     let ended = failed(b"release a", true).await;
-    assert!(matches!(ended, ShellError::Output(_)), "{ended}");
+    assert_matches!(ended, ShellError::Output(_));
 }
 
 /// A reader that fails at once.

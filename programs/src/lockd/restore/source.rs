@@ -11,7 +11,7 @@ use crate::lockd::args::RestoreArgs;
 use crate::phrases::{roughly, stamp};
 use crate::saved::{self, FormatError, SavedFile};
 use crate::text::counted;
-use lockservice::internals::server::{SavedState, SourceError, read_data_dirs};
+use lockservice::internals::restore::{SavedState, SourceError, read_data_dirs};
 use lockservice::internals::user_file::{FileError, FileKind};
 use lockservice::types::UnixTime;
 

@@ -1,5 +1,7 @@
 //! The commands that a new user tries first: `lockd demo` and `lockd dev`.
 
+use std::assert_matches;
+
 use lockservice::Clerk;
 use lockservice_test_support::launch::Launch;
 use lockservice_test_support::testbed::Testbed;
@@ -34,10 +36,7 @@ async fn the_demo_hands_a_lock_over_after_a_failover_and_leaves_nothing_behind()
 
     let number = |text: &str| text.split([',', '\n']).next()?.parse::<u64>().ok();
     let tokens: Vec<_> = out.split("token ").filter_map(number).collect();
-    assert!(
-        matches!(tokens[..], [first, kept, next] if first == kept && kept < next),
-        "{out}"
-    );
+    assert_matches!(tokens[..], [first, kept, next] if first == kept && kept < next, "{out}");
     assert!(
         out.contains("SIGKILL") && out.contains("1 waiting"),
         "{out}"
@@ -53,7 +52,7 @@ async fn an_interrupted_demo_leaves_no_server_behind() {
     demo.line().await;
     demo.send(Signal::TERM);
     // The demo may have finished before the signal arrived.
-    assert!(matches!(demo.exited().await.code(), Some(0 | 143)));
+    assert_matches!(demo.exited().await.code(), Some(0 | 143));
     assert_eq!(test_kill_process_group(group), Err(Errno::SRCH));
 }
 

@@ -3,6 +3,7 @@
 //! Each test checks the clients' history against all invariants and for linearizability. No call
 //! fails unless the row says so.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
@@ -323,7 +324,7 @@ async fn servers_cut_off_from_each_other_give_different_tokens_and_a_gate_takes_
     let late = gate.write(lower, || -> io::Result<()> {
         panic!("it must not be written")
     });
-    assert!(matches!(late, Err(GateError::Stale(_))), "{late:?}");
+    assert_matches!(late, Err(GateError::Stale(_)));
 
     pair.mend_link();
     pair.wait_whole().await;
@@ -502,6 +503,6 @@ async fn a_burst_through_a_way_that_loses_large_packets_is_answered_and_status_t
     let clerk = pair.clerk().await;
     for name in &names {
         let kept = clerk.unlock(name).await;
-        assert!(matches!(kept, Ok(true)), "{name}: {kept:?}");
+        assert_matches!(kept, Ok(true), "{name}: {kept:?}");
     }
 }

@@ -1,6 +1,7 @@
 //! The audit log and the history log when a file, a disk or a clock fails. Every line is written,
 //! or is counted and reported on stderr, and no failure spoils the lines that were written.
 
+use std::assert_matches;
 use std::fs::{self, File};
 use std::io;
 use std::process::Command;
@@ -328,8 +329,5 @@ async fn the_filter_of_the_manual_leaves_out_grants_that_were_only_passed_on() {
         .write_stdin(history.to_string())
         .output();
     let kept = parse(&String::from_utf8_lossy(&output.expect("jq runs").stdout));
-    assert!(
-        matches!(&kept[..], [only] if only["token"] == token),
-        "{kept:?}"
-    );
+    assert_matches!(&kept[..], [only] if only["token"] == token, "{kept:?}");
 }

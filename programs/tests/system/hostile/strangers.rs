@@ -1,6 +1,7 @@
 //! Strangers, broken clients and wrong configurations do no harm to a live server. They are told
 //! why they are refused, and an honest clerk is served throughout.
 
+use std::assert_matches;
 use std::future::Future;
 use std::time::{Duration, Instant};
 
@@ -326,10 +327,7 @@ async fn a_connection_beyond_the_limit_is_told_that_the_server_is_busy() {
         }
         assert!(seated.len() <= 4, "more than the limit");
     };
-    assert!(
-        matches!(refused, DialError::Rejected(Rejection::Busy)),
-        "{refused}"
-    );
+    assert_matches!(refused, DialError::Rejected(Rejection::Busy));
     // The limit does not apply to the backup's connection, over which the backup relays calls.
     let clerk = pair.clerk().await;
     assert!(clerk.lock("through the backup").await.expect("an answer"));

@@ -107,7 +107,8 @@ async fn a_server_that_was_restored_beside_a_majority_never_serves_and_clients_s
     site.exits("lockc lock later", 1, &[]).await;
 
     // The others are unreachable while they restart.
-    [1, 2].into_iter().for_each(|it| site.kill(it));
+    site.kill(1);
+    site.kill(2);
     site.exits("lockc --timeout 3s lock later", 69, &[]).await;
     site.kill(0);
     let start = line.replace("lockd restore", "lockd member");
@@ -184,7 +185,8 @@ async fn clients_skip_one_old_member_that_returns_but_refuse_a_majority() {
 async fn a_mistyped_list_is_refused_while_the_right_cluster_has_no_leader() {
     let mut right = Site::start(CLUSTER).await;
     let wrong = Site::start(&CLUSTER[..1]).await;
-    [1, 2].into_iter().for_each(|it| right.kill(it));
+    right.kill(1);
+    right.kill(2);
     right.logs(0, "there is no leader").await;
     for list in [[&right, &wrong], [&wrong, &right]] {
         let list = list.map(|it| it.addresses[0].as_str()).join(",");

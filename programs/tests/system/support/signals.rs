@@ -10,7 +10,8 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT};
 
 /// Replaces ignoring with a handler that has no effect, because a child does not inherit a handler.
 /// It runs before `main`, so that the order of the tests does not matter.
-#[ctor::ctor]
+#[allow(unsafe_code, reason = "it needs nothing that Rust sets up for `main`")]
+#[ctor::ctor(unsafe)]
 fn catch_the_ignored_signals() {
     for signal in [SIGHUP, SIGINT, SIGQUIT] {
         if is_ignored(signal) {

@@ -1,5 +1,6 @@
 //! Who is let in as a client, and what the others are told.
 
+use std::assert_matches;
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
@@ -208,7 +209,7 @@ async fn a_stalled_handshake_times_out_and_blocks_no_other_client() {
     stalled.write_all(&[0x16, 3, 1]).await.expect("it is read");
     assert_served(&pair, &pair.ca.client("app"), "x");
     let ended = stalled.read(&mut [0]).await;
-    assert!(matches!(ended, Ok(0) | Err(_)), "{ended:?}");
+    assert_matches!(ended, Ok(0) | Err(_));
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! Servers that are reached under another name than their own, as in containers.
 
+use std::assert_matches;
 use std::fs;
 use std::sync::Arc;
 
@@ -24,7 +25,7 @@ async fn the_health_check_of_the_image_needs_no_certificate_for_loopback() {
             lockc.args(identity.options()).args(args).assert()
         };
         let role = health(&own, &[]).get_output().stdout.clone();
-        assert!(matches!(&*role, b"starting\n" | b"primary\n"), "{host}");
+        assert_matches!(&*role, b"starting\n" | b"primary\n", "{host}");
         // The health check still verifies the name in the server's certificate.
         health(&own, &[&listen]).code(69);
         health(&pair.ca.server("other.test"), &[]).code(69);

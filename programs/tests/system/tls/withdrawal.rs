@@ -1,5 +1,6 @@
 //! Credentials that are withdrawn execute nothing, also on a connection that is already open.
 
+use std::assert_matches;
 use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
@@ -260,7 +261,7 @@ async fn the_connection_of_a_clerk_is_closed() {
         let mut stream = stream.expect("it is admitted");
         site.withdraw().await;
         let closed = timeout(TIMEOUT, stream.read_u8()).await;
-        assert!(matches!(closed, Ok(Err(_))), "{withdrawal:?}: {closed:?}");
+        assert_matches!(closed, Ok(Err(_)), "{withdrawal:?}: {closed:?}");
     }))
     .await;
 }
@@ -330,7 +331,7 @@ async fn a_request_that_follows_a_late_preface_is_not_executed() {
     let _ = stream.write_all(&preface()).await;
     let _ = stream.flush().await;
     let welcome = timeout(TIMEOUT, stream.read_u8()).await;
-    assert!(matches!(welcome, Ok(Err(_))), "{welcome:?}");
+    assert_matches!(welcome, Ok(Err(_)));
 }
 
 /// Starts both servers. The first reads a CRL, and the second has a certificate with `change`.
@@ -391,7 +392,7 @@ async fn the_connection_of_an_administrator_is_closed() {
     cluster.signal(0, Signal::HUP);
     for mut stream in streams {
         let closed = timeout(TIMEOUT, stream.read_u8()).await;
-        assert!(matches!(closed, Ok(Err(_))), "{closed:?}");
+        assert_matches!(closed, Ok(Err(_)));
     }
 }
 

@@ -1,5 +1,7 @@
 //! What a leader tells operators and clients about its state.
 
+use std::assert_matches;
+
 use super::*;
 use crate::service::Cursor;
 use crate::types::{ClientAddress, SessionName};
@@ -67,7 +69,7 @@ fn a_client_without_a_lease_is_told_its_time_to_live() {
     let client = client();
     let terms = None;
     let opened = engine.run(at(0), &Request::OpenSession { client, terms });
-    assert!(matches!(opened, Ok(Answer::Opened(it)) if it.time_to_live == TIME_TO_LIVE));
+    assert_matches!(opened, Ok(Answer::Opened(it)) if it.time_to_live == TIME_TO_LIVE);
 }
 
 #[test]
@@ -82,6 +84,6 @@ fn a_listing_has_the_locks_that_match_the_prefix_and_are_visible() {
             visible: Some(visible),
         };
         let plan = engine.plan(at(0), &request);
-        assert!(matches!(plan, Plan::Read(Ok(Answer::Page(it))) if it.locks.len() == count));
+        assert_matches!(plan, Plan::Read(Ok(Answer::Page(it))) if it.locks.len() == count);
     }
 }

@@ -1,5 +1,7 @@
 //! The short lease of a session that only waits.
 
+use std::assert_matches;
+
 use super::*;
 use crate::config::WAITER_LEASE;
 
@@ -98,7 +100,7 @@ impl Waiter {
         let plan = self
             .engine
             .plan(now, &Request::KeepAlive { client, session });
-        assert!(matches!(plan, Plan::Read(Ok(Answer::Done))), "{plan:?}");
+        assert_matches!(plan, Plan::Read(Ok(Answer::Done)));
     }
 
     /// The second in which the session expires, if nothing more is heard of it.
@@ -197,7 +199,7 @@ fn a_retry_does_not_report_the_grant_of_an_expired_waiter() {
     } = &mut waiter;
     assert_eq!(engine.expire(at(10)).len(), 1);
     let plan = engine.plan(at(10), acquire);
-    assert!(matches!(plan, Plan::Read(Err(Refusal::Interrupted))));
+    assert_matches!(plan, Plan::Read(Err(Refusal::Interrupted)));
     let Request::Acquire { id, name, options } = acquire.clone() else {
         panic!("it acquires");
     };
@@ -236,7 +238,7 @@ fn the_poll_of_a_waiter_ends_in_time_to_renew_it() {
             view: view(),
         };
         let plan = waiter.engine.plan(at(1), &poll);
-        assert!(matches!(plan, Plan::Park(_, lease) if lease.duration() == WAITER_LEASE));
+        assert_matches!(plan, Plan::Park(_, lease) if lease.duration() == WAITER_LEASE);
     }
 }
 
@@ -339,5 +341,5 @@ fn the_long_poll_of_a_waiter_is_timed_by_its_whole_lease() {
         view: view(),
     };
     let plan = engine.plan(at(1), &poll);
-    assert!(matches!(plan, Plan::Park(_, lease) if lease.duration() == HOUR));
+    assert_matches!(plan, Plan::Park(_, lease) if lease.duration() == HOUR);
 }

@@ -1,5 +1,7 @@
 //! Mirrors that follow a leader, compared with the states that its machine went through.
 
+use std::assert_matches;
+
 use proptest::prelude::*;
 
 use super::*;
@@ -356,7 +358,7 @@ fn a_watcher_resynchronizes_although_the_journal_overflows_during_every_scan() {
         world.flicker("ab", 500);
         world.read()
     });
-    assert!(matches!(progress, Some(Progress::Scanned { .. })));
+    assert_matches!(progress, Some(Progress::Scanned { .. }));
     assert_eq!(world.mirrored(), world.truth());
 }
 
@@ -464,7 +466,7 @@ fn a_cursor_of_another_history_or_of_the_future_begins_a_scan() {
             cursor.history.1 = view().next(ServerId::B);
         }
         let plan = world.engine.plan(at(0), &Request::Watch(request));
-        assert!(matches!(plan, Plan::Read(Ok(Answer::Updates(it))) if it.is_reset));
+        assert_matches!(plan, Plan::Read(Ok(Answer::Updates(it))) if it.is_reset);
     }
 }
 

@@ -10,6 +10,7 @@ mod waiting;
 mod withdrawal;
 mod world;
 
+use std::assert_matches;
 use std::time::Duration;
 
 use self::world::World;
@@ -123,7 +124,7 @@ fn a_read_waits_until_a_majority_has_confirmed_the_leader_after_it_came() {
 #[track_caller]
 fn assert_succeeded(world: &World, request: u32) {
     let answer = world.answer(request);
-    assert!(matches!(answer, Some(Ok(_))), "{answer:?}");
+    assert_matches!(answer, Some(Ok(_)));
 }
 
 #[test]
@@ -228,10 +229,7 @@ fn a_poll_is_answered_by_a_grant_only_if_the_leader_is_confirmed_after_it_came()
     assert_eq!(world.answer(release), Some(Ok(Answer::Call(true))));
     assert_eq!(world.answer(poll), None);
     world.confirm(A);
-    assert!(matches!(
-        world.answer(poll),
-        Some(Ok(Answer::Notifications(_)))
-    ));
+    assert_matches!(world.answer(poll), Some(Ok(Answer::Notifications(_))));
 }
 
 /// A cluster that A leads, in which a session with a lease of [`LEASE`] holds `x`.

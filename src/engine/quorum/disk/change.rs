@@ -1,18 +1,23 @@
 //! The records of the write-ahead log, and their encoding.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
+use serde::{Deserialize, Serialize};
+
+use crate::types::Term;
 
 /// The position of an entry in the log.
-#[derive(Copy, Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct LogPosition {
-    pub(crate) term: u64,
+#[derive(
+    Copy, Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+pub(crate) struct Position {
+    pub(crate) term: Term,
     pub(crate) index: u64,
 }
 
 /// An entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LogEntry {
-    pub(crate) at: LogPosition,
+    pub(crate) at: Position,
     /// The opaque body, of up to about 64 KiB.
     pub(crate) body: Bytes,
 }
@@ -25,7 +30,7 @@ pub(crate) enum Change {
     /// Removes all entries after this index, or all.
     TruncateAfter(Option<u64>),
     /// Removes all entries up to this one, which are in a durable snapshot.
-    Purge(LogPosition),
+    Purge(Position),
     /// Replaces the vote, which is opaque and has some 20 bytes.
     Vote(Bytes),
 }
@@ -42,7 +47,7 @@ impl Change {
             Self::Append(entries) => {
                 for LogEntry { at, body } in entries {
                     buffer.put_u8(ENTRY);
-                    buffer.put_u64_le(at.term);
+                    buffer.put_u64_le(at.term.0);
                     buffer.put_u64_le(at.index);
                     put_bytes(buffer, body);
                 }
@@ -53,7 +58,7 @@ impl Change {
             }
             Self::Purge(upto) => {
                 buffer.put_u8(PURGE);
-                buffer.put_u64_le(upto.term);
+                buffer.put_u64_le(upto.term.0);
                 buffer.put_u64_le(upto.index);
             }
             Self::Vote(vote) => {
@@ -68,7 +73,7 @@ impl Change {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Summary {
     vote: Option<Bytes>,
-    pub(super) purged: Option<LogPosition>,
+    pub(super) purged: Option<Position>,
     /// The index of the last entry, also if it is purged.
     pub(super) last: Option<u64>,
 }
@@ -113,10 +118,10 @@ fn take_bytes(from: &mut &[u8]) -> Option<Bytes> {
     Some(Bytes::copy_from_slice(bytes))
 }
 
-fn take_position(from: &mut &[u8]) -> Option<LogPosition> {
-    let term = from.try_get_u64_le().ok()?;
+fn take_position(from: &mut &[u8]) -> Option<Position> {
+    let term = Term(from.try_get_u64_le().ok()?);
     let index = from.try_get_u64_le().ok()?;
-    Some(LogPosition { term, index })
+    Some(Position { term, index })
 }
 
 /// The contents of the log when it is opened.
@@ -125,7 +130,7 @@ pub(crate) struct Recovered {
     /// The last vote.
     pub(crate) vote: Option<Bytes>,
     /// The last entry that was purged.
-    pub(crate) purged: Option<LogPosition>,
+    pub(crate) purged: Option<Position>,
     /// All entries after the purged ones.
     pub(crate) entries: Vec<LogEntry>,
 }
@@ -138,7 +143,7 @@ impl Recovered {
     }
 
     /// Whether the log continues the snapshot that ends with the entry `last`.
-    pub(super) fn continues(&self, last: LogPosition) -> bool {
+    pub(super) fn continues(&self, last: Position) -> bool {
         self.purged == Some(last) || self.entries.iter().any(|entry| entry.at == last)
     }
 

@@ -3,7 +3,8 @@
 //! Only a name that a server would write, character for character, is a server's. Operators leave
 //! files such as `snapshot-backup.tgz` there, which must be neither read nor removed.
 
-use super::LogPosition;
+use super::Position;
+use crate::types::Term;
 
 /// The locked file, which names the process that has the lock.
 pub(super) const LOCK: &str = "lock";
@@ -31,14 +32,14 @@ pub(super) fn segment_number(name: &str) -> Option<u64> {
     (segment_name(number) == name).then_some(number)
 }
 
-pub(super) fn snapshot_name(at: LogPosition) -> String {
+pub(super) fn snapshot_name(at: Position) -> String {
     format!("snapshot-{:020}-{:020}", at.term, at.index)
 }
 
-pub(super) fn snapshot_position(name: &str) -> Option<LogPosition> {
+pub(super) fn snapshot_position(name: &str) -> Option<Position> {
     let (term, index) = name.strip_prefix("snapshot-")?.split_once('-')?;
-    let at = LogPosition {
-        term: term.parse().ok()?,
+    let at = Position {
+        term: Term(term.parse().ok()?),
         index: index.parse().ok()?,
     };
     (snapshot_name(at) == name).then_some(at)

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 pub(crate) use self::writer::SimulatedWriter;
 use super::names::{is_new_snapshot, snapshot_position};
-use super::{Disk, DiskError, DiskFile, DiskId, FileId, Identity, LogPosition, SnapshotFile};
+use super::{Disk, DiskError, DiskFile, DiskId, FileId, Identity, Position, SnapshotFile};
 use crate::engine::task;
 use crate::poison::locked;
 
@@ -336,7 +336,7 @@ impl SimulatedDisk {
     }
 
     /// The position of the newest snapshot that is whole, and still has its temporary name.
-    pub(in crate::engine::quorum) fn unpublished_snapshot(&self) -> Option<LogPosition> {
+    pub(in crate::engine::quorum) fn unpublished_snapshot(&self) -> Option<Position> {
         let disk: Arc<dyn Disk> = Arc::new(self.clone());
         let names = self.names().into_iter().filter(|it| is_new_snapshot(it));
         let files = names.filter_map(|name| SnapshotFile::open(&disk, &name).ok());

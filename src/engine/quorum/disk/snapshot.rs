@@ -15,8 +15,9 @@ use bytes::{Buf as _, BufMut as _, Bytes};
 
 use super::frame::{self, HEADER_BYTES, Header, Mark};
 use super::names::{is_new_snapshot, new_snapshot_name, snapshot_name, snapshot_position};
-use super::{Disk, DiskError, DiskFile, LogPosition, read_range};
+use super::{Disk, DiskError, DiskFile, Position, read_range};
 use crate::poison::locked;
+use crate::types::Term;
 
 /// The bytes to write between syncs: 4 MiB. One large sync at the end would delay those of the log.
 const SYNC_BYTES: u64 = 4 << 20;
@@ -94,17 +95,13 @@ impl SnapshotStore {
 
     /// Begins a snapshot of the state after the entry `at`. `header` is opaque. Several can be
     /// written at the same time.
-    pub(crate) fn begin(
-        &self,
-        at: LogPosition,
-        header: &[u8],
-    ) -> Result<SnapshotWriter, DiskError> {
+    pub(crate) fn begin(&self, at: Position, header: &[u8]) -> Result<SnapshotWriter, DiskError> {
         let mut state = self.0.state();
         state.begun += 1;
         let name = new_snapshot_name(state.begun);
         drop(state);
         let mut first = Vec::with_capacity(16 + header.len());
-        first.put_u64_le(at.term);
+        first.put_u64_le(at.term.0);
         first.put_u64_le(at.index);
         first.put_slice(header);
         let mut writer = SnapshotWriter {
@@ -195,7 +192,7 @@ impl Drop for Temporary {
 pub(crate) struct SnapshotWriter {
     temporary: Temporary,
     file: Arc<dyn DiskFile>,
-    at: LogPosition,
+    at: Position,
     header: Bytes,
     end: u64,
     synced: u64,
@@ -245,7 +242,7 @@ pub(crate) struct SnapshotFile(Arc<Contents>);
 struct Contents {
     temporary: Temporary,
     file: Arc<dyn DiskFile>,
-    at: LogPosition,
+    at: Position,
     header: Bytes,
     bytes: u64,
     written: Option<SystemTime>,
@@ -270,8 +267,8 @@ impl SnapshotFile {
             .next()
             .unwrap_or_else(|| Err(file.damaged(0, INCOMPLETE)))?;
         let mut header = Bytes::from(first);
-        let at = LogPosition {
-            term: header.try_get_u64_le().unwrap_or_default(),
+        let at = Position {
+            term: Term(header.try_get_u64_le().unwrap_or_default()),
             index: header.try_get_u64_le().unwrap_or_default(),
         };
         Ok(Self(Arc::new(Contents {
@@ -290,7 +287,7 @@ impl SnapshotFile {
     }
 
     /// The last entry that the snapshot contains.
-    pub(crate) fn at(&self) -> LogPosition {
+    pub(crate) fn at(&self) -> Position {
         self.0.at
     }
 

@@ -10,7 +10,7 @@ use super::names::LOCK;
 use super::snapshot::open_newest;
 use super::system::SystemDisk;
 use super::wal::recovery;
-use super::{Disk, DiskError, Identity, LogEntry, LogPosition, SnapshotFile};
+use super::{Disk, DiskError, Identity, LogEntry, Position, SnapshotFile};
 
 /// What a member would start with. No server can start on its directory while this value exists.
 #[derive(Debug)]
@@ -50,7 +50,7 @@ impl StoppedDir {
     }
 
     /// The last entry. Of two logs, that with the greater one is more up to date.
-    pub(crate) fn last(&self) -> Option<LogPosition> {
+    pub(crate) fn last(&self) -> Option<Position> {
         let last = self.entries.last().map(|it| it.at);
         last.or_else(|| self.snapshot.as_ref().map(SnapshotFile::at))
     }

@@ -26,7 +26,7 @@ use super::frame::{self, HEADER_BYTES, Header, Mark};
 use super::names::{NEW_SEGMENT, segment_name};
 use super::presence::{NeededFiles, Segments};
 use super::{
-    Change, Disk, DiskError, DiskFile, DiskId, Identity, LogPosition, Recovered, SnapshotStore,
+    Change, Disk, DiskError, DiskFile, DiskId, Identity, Position, Recovered, SnapshotStore,
 };
 use crate::poison::locked;
 
@@ -113,7 +113,7 @@ impl Wal {
     pub(crate) fn open(
         disk: Arc<dyn Disk>,
         identity: &Identity,
-        snapshot: Option<LogPosition>,
+        snapshot: Option<Position>,
         segment_bytes: u64,
     ) -> Result<(Self, Recovered), DiskError> {
         let id = identity.disk;
@@ -153,7 +153,7 @@ impl Wal {
     /// As [`write`](Self::write).
     pub(crate) fn continue_snapshot(
         &mut self,
-        last: LogPosition,
+        last: Position,
         recovered: &mut Recovered,
     ) -> Result<(), DiskError> {
         if recovered.continues(last) {
@@ -273,7 +273,7 @@ impl Wal {
     }
 
     /// Writes the changes of the frame to a new segment.
-    fn write_new_segment(&mut self, purged: Option<LogPosition>) -> Result<(), DiskError> {
+    fn write_new_segment(&mut self, purged: Option<Position>) -> Result<(), DiskError> {
         let last = &self.current;
         self.closed.push_back(last.close(self.summary.last));
         self.oldest = self.oldest_needed(purged, last.number + 1);
@@ -297,7 +297,7 @@ impl Wal {
     }
 
     /// Returns the number of the first segment with an entry that is not purged, or `last`.
-    fn oldest_needed(&self, purged: Option<LogPosition>, last: u64) -> u64 {
+    fn oldest_needed(&self, purged: Option<Position>, last: u64) -> u64 {
         let purged = purged.map(|purged| purged.index);
         let needed = self.closed.iter().find(|segment| segment.last > purged);
         needed.map_or(last, |segment| segment.number)

@@ -13,7 +13,7 @@ use tokio::sync::{Notify, oneshot};
 
 use self::entries::Entries;
 use super::types::{RaftEntry, RaftLogId, RaftVote, Types, body_of, entry_of};
-use crate::engine::quorum::disk::{Change, DiskError, LogEntry, LogPosition, LogWriter, Recovered};
+use crate::engine::quorum::disk::{Change, DiskError, LogEntry, LogWriter, Recovered};
 use crate::engine::quorum::entry::Entry;
 use crate::engine::quorum::metadata::MetadataStore;
 use crate::engine::quorum::protocol::{Position, Vote};
@@ -60,7 +60,7 @@ impl LogStore {
         let mut entries = Entries::default();
         for LogEntry { at, body } in recovered.entries {
             let bytes = body.len();
-            entries.push(entry_of(at.into(), body).map_err(io::Error::other)?, bytes);
+            entries.push(entry_of(at, body).map_err(io::Error::other)?, bytes);
         }
         let vote = recovered
             .vote
@@ -69,7 +69,7 @@ impl LogStore {
         let kept = Kept {
             vote: latest_vote.map(Into::into),
             latest_vote,
-            purged: recovered.purged.map(|at| Position::from(at).into()),
+            purged: recovered.purged.map(Into::into),
             entries,
         };
         Ok(Self {
@@ -171,7 +171,7 @@ impl RaftLogStorage<Types> for LogStore {
             if let version @ Some(_) = Entry::required_version(&body) {
                 self.versions.require(version).await?;
             }
-            let at = Position::from(entry.log_id).into();
+            let at = Position::from(entry.log_id);
             let offsets = self.kept().entries.push(entry, body.len());
             if offsets.start / GROWTH_STEP < offsets.end / GROWTH_STEP {
                 self.grown.notify_one();
@@ -201,27 +201,9 @@ impl RaftLogStorage<Types> for LogStore {
         }
         // openraft does nothing else until `purge` returns, so `purge` does not wait for the disk.
         // If the purge is lost in a crash, the snapshot still covers these entries.
-        let through = Position::from(through).into();
+        let through = Position::from(through);
         self.disk.submit(Change::Purge(through), Box::new(drop));
         Ok(())
-    }
-}
-
-impl From<Position> for LogPosition {
-    fn from(Position { term, index }: Position) -> Self {
-        Self {
-            term: term.0,
-            index,
-        }
-    }
-}
-
-impl From<LogPosition> for Position {
-    fn from(LogPosition { term, index }: LogPosition) -> Self {
-        Self {
-            term: Term(term),
-            index,
-        }
     }
 }
 

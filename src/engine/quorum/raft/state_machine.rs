@@ -136,7 +136,7 @@ impl RaftStateMachine<Types> for StateMachine {
         file: SnapshotFile,
     ) -> io::Result<()> {
         // The entries after that position would be applied twice, or not at all.
-        let position = SnapshotMeta::from(meta).last.unwrap_or_default().into();
+        let position = SnapshotMeta::from(meta).last.unwrap_or_default();
         if file.at() != position {
             let found = file.at();
             let error = format!("expected the snapshot at {position:?}, found {found:?}");
@@ -145,7 +145,7 @@ impl RaftStateMachine<Types> for StateMachine {
         // The memory limit has no room for two states.
         let (done, discarded) = oneshot::channel();
         self.tell(FromLog::Discard { done }).await?;
-        // A dropped sender has freed the state too. If the driver has stopped, the next `tell` fails.
+        // A dropped sender has freed the state too. A stopped driver fails the next `tell`.
         let _ = discarded.await;
         let machine = read(file.clone()).await?;
         // A starting member installs the snapshot that is published already.

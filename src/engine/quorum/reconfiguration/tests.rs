@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
@@ -46,10 +47,7 @@ async fn a_removal_is_refused_if_the_rest_would_need_a_leader_whose_sync_hangs()
         .administrator
         .remove(without_deadline(), healthy.id)
         .await;
-    assert!(
-        matches!(reply, Ok(Err(Refused::NoMajority { .. }))),
-        "{reply:?}"
-    );
+    assert_matches!(reply, Ok(Err(Refused::NoMajority { .. })));
     leader.disk.set_sync_time(Duration::ZERO);
     assert_eq!(clerk.lock("after").await, Ok(true));
 }
@@ -62,10 +60,7 @@ async fn a_member_whose_sync_hangs_gets_no_leadership_and_is_removed_at_once() {
         .administrator
         .transfer(without_deadline(), hung.id)
         .await;
-    assert!(
-        matches!(reply, Ok(Err(Refused::Unreachable { .. }))),
-        "{reply:?}"
-    );
+    assert_matches!(reply, Ok(Err(Refused::Unreachable { .. })));
     let begun = Instant::now();
     let reply = leader
         .administrator
@@ -113,10 +108,7 @@ async fn assert_does_not_count(leader: &Member, unfit: &Member, healthy: &Member
         leader.administrator.transfer(without_deadline(), unfit.id),
     );
     assert_eq!(removed.unwrap(), Err(NO_MAJORITY));
-    assert!(
-        matches!(transferred, Ok(Err(Refused::Unreachable { .. }))),
-        "{transferred:?}"
-    );
+    assert_matches!(transferred, Ok(Err(Refused::Unreachable { .. })));
 }
 
 /// Under load, the follower never has the leader's newest entry.

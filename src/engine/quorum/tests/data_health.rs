@@ -1,5 +1,6 @@
 //! Members whose files are lost or damaged while they run.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -65,7 +66,7 @@ async fn a_member_reports_a_lost_identity_within_15_seconds_and_goes_on_serving(
         let fault = status.data_fault.unwrap();
         assert!(fault.contains("identity was deleted") && !status.in_sync);
     }
-    assert_eq!(log.text().matches("`lockc backup` now").count(), 2);
+    assert_eq!(log.text().matches("`lockc backup FILE` now").count(), 2);
     assert!(follower.clerk(&network).await.lock("a").await.unwrap());
     assert_eq!(leader.leads().await, Some(3));
 }
@@ -126,7 +127,7 @@ async fn a_leader_that_cannot_rewrite_its_snapshot_hands_over_and_tries_again_la
     let new = start_new(&network).await;
     let log = Log::record(Level::WARN);
     leader.disk.refuse_snapshots(true);
-    assert!(matches!(add(leader, &new).await, Err(Refused::Failed(_))));
+    assert_matches!(add(leader, &new).await, Err(Refused::Failed(_)));
     wait_within("the new member has the state", TIMEOUT, async || {
         new.status(&network).await.unowned_locks == 200
     })

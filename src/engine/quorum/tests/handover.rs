@@ -1,5 +1,6 @@
 //! A handover begins only if it can succeed, and one that fails does not stop the cluster.
 
+use std::assert_matches;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -151,7 +152,7 @@ async fn a_leader_whose_handover_fails_stands_again_and_is_asked_for_no_second_o
                 assert_refused(&removed, "did not take over");
             } else {
                 let transferred = site.command().transfer(site.one_way.id).await;
-                assert!(matches!(transferred, Err(CommandError::Unknown(_))));
+                assert_matches!(transferred, Err(CommandError::Unknown(_)));
             }
         };
         let meanwhile = async {

@@ -114,7 +114,7 @@ impl Follower {
         let disk = self.member.disk.copy();
         disk.repair();
         let (recovered, _) = Storage::simulated(&disk).unwrap().log;
-        recovered.entries.iter().map(|it| it.at.into()).collect()
+        recovered.entries.iter().map(|it| it.at).collect()
     }
 
     fn snapshot_files(&self) -> Vec<String> {

@@ -10,7 +10,7 @@ use crate::records::Success;
 use crate::saved::{Saved, SavedLocks};
 use lockservice::clerk::{Clerk, Error};
 use lockservice::inspect::QueueEntryInfo;
-use lockservice::internals::server::SavedHolder;
+use lockservice::internals::restore::SavedHolder;
 use lockservice::types::{LockName, Retention};
 
 /// By how much two imports of one file may differ about the end of a retention, as both round its

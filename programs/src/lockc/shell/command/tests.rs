@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::*;
 
 fn command(line: &str) -> Result<ShellCommand, ShellCommandError> {
@@ -135,10 +137,11 @@ fn to_break_a_lock_takes_its_name_its_token_and_a_reason_in_words() {
         command("break  a/b  17 its holder  hangs "),
         Ok(ShellCommand::Break(name("a/b"), Token::new(17), reason))
     );
-    assert!(matches!(command("break"), Err(ShellCommandError::Name(_))));
+    assert_matches!(command("break"), Err(ShellCommandError::Name(_)));
     for line in ["break a", "break a b 17 why", "break a -1 why"] {
-        assert!(
-            matches!(command(line), Err(ShellCommandError::Token { .. })),
+        assert_matches!(
+            command(line),
+            Err(ShellCommandError::Token { .. }),
             "{line}"
         );
     }
@@ -180,10 +183,7 @@ fn a_line_that_is_no_order_is_told_why() {
     );
     for line in ["permit", "permit a", "permit 0 a", "try-permit -1 a"] {
         let error = command(line);
-        assert!(
-            matches!(error, Err(ShellCommandError::Permits { .. })),
-            "{line}"
-        );
+        assert_matches!(error, Err(ShellCommandError::Permits { .. }), "{line}");
     }
     assert_eq!(
         command("permit 5"),

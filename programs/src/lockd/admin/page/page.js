@@ -185,6 +185,7 @@ const choose = (name) => {
 const followUrl = () => {
   const linked = new URLSearchParams(location.search);
   byId("prefix").value = linked.get("prefix") ?? "";
+  views.showFilter(byId("prefix").value);
   for (const poller of listPollers) poller.wake();
   choose(linked.get("lock") || null);
 };
@@ -222,7 +223,12 @@ byId("close").addEventListener("click", () => {
   const inView = [...document.querySelectorAll("nav a, main :is(button, input)")].filter(isInView);
   (inView.find((it) => it.dataset.name === name) ?? inView[0])?.focus({ preventScroll: true });
 });
-byId("panel").addEventListener("keydown", ({ key }) => key === "Escape" && byId("close").click());
+// In the filter, Escape clears the text.
+document.addEventListener("keydown", ({ key, target }) => {
+  if (key === "Escape" && chosen && !target.value) byId("close").click();
+});
+// The panel ends the document, so Tab would lead from there to the top of the page.
+byId("panel-end").addEventListener("focus", () => byId("close").focus());
 byId("prefix").addEventListener("input", () => {
   window.history.replaceState(null, "", currentUrl());
   followUrl();

@@ -136,9 +136,11 @@ export const showServers = (status = { servers: [] }) => {
     const view = it.view == null ? it.member?.term : `${it.view}${it.view_primary}`;
     const role = it.member?.state ?? it.role + (it.alone ? " (alone)" : "");
     const isInSync = it.member?.up_to_date ?? it.in_sync;
+    // A server that has applied nothing yet knows nothing of the state, as after a restart.
+    const ifKnown = (figure) => (it.cluster && it.op > 0 ? figure : null);
     const made = row([
       name, it.address, role, isInSync ? "yes" : "no",
-      view, it.cluster && lastOp - it.op, it.clients, it.locks, it.waiters,
+      view, ...[lastOp - it.op, it.clients, it.locks, it.waiters].map(ifKnown),
       `${(it.state_bytes / 1048576).toFixed(1)} MiB`, span(it.uptime_seconds), it.version, days,
     ], isInSync ? "" : "degraded");
     if (status.own_addresses.includes(it.address)) mark(made.cells[0], "this page");
@@ -187,6 +189,13 @@ const occasion = ({ key, period, period_seconds: seconds }) => {
 const sessions = ([first], count) => {
   if (!first) return count || "-";
   return who(first) + (count > 1 ? ` and ${count - 1} more` : "");
+};
+
+// Says that the filter of the held locks applies to other sections too.
+export const showFilter = (prefix) => {
+  for (const note of document.querySelectorAll(".filter")) {
+    showText(note, prefix ? `Only names that begin with "${prefix}".` : "");
+  }
 };
 
 export const showJobs = (answer) => {
@@ -254,10 +263,12 @@ const track = (grant, start, end) => {
   return made;
 };
 
-// A long reason scrolls within its cell.
-const howEnded = ({ end, broken_by: by, reason }) => {
-  const text = end.replace("_", " ") + (by ? ` by ${by}` : "") + (reason ? `: ${reason}` : "");
-  return Object.assign(document.createElement("div"), { textContent: escaped(text) });
+// Only the open lock's table has the whole reason.
+const howEnded = ({ end, broken_by: by, reason }, isWhole) => {
+  const why = reason ? `: ${isWhole ? reason : abridged(reason)}` : "";
+  const text = end.replace("_", " ") + (by ? ` by ${by}` : "") + why;
+  const className = reason ? "reason" : "";
+  return Object.assign(document.createElement("div"), { className, textContent: escaped(text) });
 };
 
 const historyNote = ({ grants, complete_since: complete, truncated }) => {
@@ -279,7 +290,7 @@ export const showHistory = (id, history) => {
   byId(id).querySelector(".range").textContent = grants.length ? span(end - start) : "";
   showRows(id, grants.toReversed().map((it) => keyed(`${it.token} ${it.name}`, row([
     opener(it.name), who(it), track(it, start, end), span(it.waited_seconds), span(it.held_seconds),
-    date(it.until), howEnded(it),
+    date(it.until), howEnded(it, id === "lock-history"),
   ], ["expired", "broken"].includes(it.end) && "degraded"))));
 };
 
@@ -323,7 +334,7 @@ export const showEvents = (events = []) => {
     const { timestamp, level, message, ...fields } = event;
     delete fields.target;
     const details = Object.entries(fields).map(([name, value]) => `${name}=${value}`);
-    const time = new Date(timestamp).toLocaleTimeString();
+    const time = new Date(timestamp).toLocaleString();
     const text = prose(message ?? "");
     text.append(escaped(["", ...details].join(" ")));
     return row([time, level.toLowerCase(), text]);

@@ -1,6 +1,7 @@
 //! `lockc` with an output that cannot be written: no lock is lost or kept silently, and every
 //! command ends.
 
+use std::assert_matches;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -211,7 +212,7 @@ async fn a_candidate_that_cannot_print_that_it_leads_resigns() {
     // The candidate exits with 0 if it resigns, and with 1 if it had not yet learned of its
     // election.
     let code = elect.code().await;
-    assert!(matches!(code, Some(0 | 1)), "{code:?}");
+    assert_matches!(code, Some(0 | 1));
     assert!(!is_held(&clerk, "x").await);
 
     for fault in Fault::ALL {

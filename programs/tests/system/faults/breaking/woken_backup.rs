@@ -1,5 +1,7 @@
 //! The backup is stopped, misses what its primary does alone, and wakes as its primary dies.
 
+use std::assert_matches;
+
 use lockservice::clerk::{CallError, Clerk, RoleName};
 use lockservice::testkit::{Direction, Pair, Recorder, wait_until};
 
@@ -98,10 +100,7 @@ async fn a_woken_backup_whose_primary_dies_at_once_does_not_answer_what_lies_in_
         pair.run(A);
         pair.wait_whole().await;
         let answer = call.await.expect("no panic");
-        assert!(
-            matches!(answer, Ok(false) | Err(CallError::SessionLost)),
-            "{answer:?}"
-        );
+        assert_matches!(answer, Ok(false) | Err(CallError::SessionLost));
     }
 }
 

@@ -174,7 +174,7 @@ impl Operator {
 }
 
 fn check(holds: bool, otherwise: impl FnOnce() -> String) -> Result<(), String> {
-    holds.then_some(()).ok_or_else(otherwise)
+    holds.ok_or_else(otherwise)
 }
 
 fn fill(site: &Site, text: &str) -> String {

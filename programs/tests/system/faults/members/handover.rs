@@ -1,5 +1,6 @@
 //! No handover costs a holder its lock, although a follower cannot dial or is removed meanwhile.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use lockservice::{Clerk, LockGuard};
@@ -94,7 +95,7 @@ async fn a_transfer_and_a_removal_of_its_target_leave_a_leader() {
     let run = |command| cluster.lockc_async(&["members", command, &target]).output();
     let (transferred, removed) = tokio::join!(run("transfer"), run("remove"));
     let transferred = transferred.expect("lockc runs");
-    assert!(matches!(transferred.status.code(), Some(0 | 1)));
+    assert_matches!(transferred.status.code(), Some(0 | 1));
     assert!(removed.expect("lockc runs").status.success());
     assert_kept(guard).await;
 }

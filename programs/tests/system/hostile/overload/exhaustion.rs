@@ -3,6 +3,7 @@
 //!
 //! `LONG_TESTS=1` uses the promised numbers; without it, they are smaller.
 
+use std::assert_matches;
 use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -194,7 +195,7 @@ async fn a_server_with_few_descriptors_keeps_some_for_itself_and_recovers() {
     // The oldest silent connection is closed to make room.
     let ended = timeout(TIMEOUT, streams[0].read(&mut [0])).await;
     let ended = ended.expect("it is closed in time");
-    assert!(matches!(ended, Ok(0) | Err(_)), "{ended:?}");
+    assert_matches!(ended, Ok(0) | Err(_));
     overload.honest.advance().await;
     assert!(!overload.target.log(A.index()).contains("cannot accept"));
     drop(streams);

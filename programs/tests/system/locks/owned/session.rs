@@ -1,5 +1,6 @@
 //! Sessions that end because a process is killed or stopped.
 
+use std::assert_matches;
 use std::io;
 use std::process::Stdio;
 
@@ -75,6 +76,6 @@ async fn a_holder_that_was_stopped_finds_its_lock_lost_and_its_late_write_is_ref
     let late = gate.write(first, || -> io::Result<()> {
         panic!("it must not be written")
     });
-    assert!(matches!(late, Err(GateError::Stale(_))), "{late:?}");
+    assert_matches!(late, Err(GateError::Stale(_)));
     second.release().await.expect("nobody took it away");
 }

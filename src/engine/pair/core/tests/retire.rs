@@ -1,6 +1,8 @@
 //! Servers that are asked to stop. No time passes in these tests unless they say so: a handover
 //! costs clients a few messages and no timeout.
 
+use std::assert_matches;
+
 use super::world::{Envelope, Message, PEER_TIMEOUT, World};
 use super::{A, B};
 use crate::engine::pair::core::{Event, FailureCause, Input, Now, ProbeResult};
@@ -78,7 +80,7 @@ fn a_retired_server_refuses_clients_and_streams() {
     let closed = super::super::Effect::FrameAnswer(FrameAnswer::Closed);
     assert_eq!(effects, [closed]);
     core.step(Now(world.now), Input::ViewAnnounced { view }, &mut effects);
-    assert!(matches!(core.peer_state(), PeerState::Retired { .. }));
+    assert_matches!(core.peer_state(), PeerState::Retired { .. });
 }
 
 #[test]
@@ -305,6 +307,6 @@ fn a_relay_that_the_primary_sends_back_is_retried_and_then_refused() {
     }
     assert_eq!(world.reply_to(call), Some(Err(Refusal::NotReady)));
     let retry = client.clone().lock("x");
-    assert!(matches!(retry, Request::Call { .. }));
+    assert_matches!(retry, Request::Call { .. });
     world.assert_whole(A);
 }

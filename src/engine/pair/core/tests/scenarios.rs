@@ -1,5 +1,6 @@
 //! What the pair promises, in the failures that it tolerates.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use super::world::{Envelope, Message, PEER_TIMEOUT, World};
@@ -92,7 +93,7 @@ fn an_answer_waits_for_the_backup() {
     assert_eq!(world.reply_to(token), None);
     world.run_to_rest();
     let answer = world.reply_to(token);
-    assert!(matches!(answer, Some(Ok(Answer::Opened(_)))), "{answer:?}");
+    assert_matches!(answer, Some(Ok(Answer::Opened(_))));
     world.assert_whole(A);
 }
 

@@ -1,5 +1,6 @@
 //! What the pair promises to sessions: leases, queues and notifications, also across failures.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use super::world::{Client, Envelope, Message, PEER_TIMEOUT, World, name};
@@ -364,8 +365,9 @@ fn a_paused_primary_ends_no_lease_whose_renewal_lies_unread() {
     world.run(LEASE * 2);
     world.wake(A);
     world.run(PEER_TIMEOUT);
-    assert!(
-        matches!(world.reply_to(renewal), Some(Ok(_))),
+    assert_matches!(
+        world.reply_to(renewal),
+        Some(Ok(_)),
         "{:?}",
         world.reply_to(renewal)
     );
@@ -401,7 +403,7 @@ fn a_primary_that_stepped_down_renews_nothing() {
     world.wake(A);
     world.run(PEER_TIMEOUT * 2);
     let answer = world.reply_to(renewal);
-    assert!(matches!(answer, Some(Err(_))), "{answer:?}");
+    assert_matches!(answer, Some(Err(_)));
 }
 
 /// No poll waits at a server that stops. The backup holds the polls that it relayed, and the other

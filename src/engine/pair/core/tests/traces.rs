@@ -1,6 +1,8 @@
 //! The traces of `docs/internals/protocol.md`. Each broke an earlier version of the protocol. Each
 //! test is named after the rule that prevents its trace, and fails without that rule.
 
+use std::assert_matches;
+
 use super::world::{Envelope, Message, PEER_TIMEOUT, World};
 use super::{A, B};
 use crate::engine::pair::core::{Event, Input, ProbeId, ProbeResult};
@@ -475,10 +477,7 @@ fn m11_a_server_retires_when_no_answer_waits_and_answers_no_client_afterwards() 
 
     world.run_to_rest();
     assert_eq!(world.reply_to(before), Some(Ok(Answer::Call(true))));
-    assert!(matches!(
-        world.core(A).peer_state(),
-        PeerState::Retired { .. }
-    ));
+    assert_matches!(world.core(A).peer_state(), PeerState::Retired { .. });
     assert_eq!(world.role(B), RoleName::Standalone);
     assert!(world.is_held(B, "x") && !world.is_held(B, "y"));
     assert_eq!(world.answer(A, client.lock("z")), Err(Refusal::NotReady));

@@ -1,5 +1,7 @@
 //! A follower compares the checkpoint of each batch with its own states.
 
+use std::assert_matches;
+
 use super::world::settings;
 use super::*;
 use crate::engine::quorum::entry::Batch;
@@ -55,7 +57,7 @@ impl Follower {
 #[track_caller]
 fn assert_diverged(result: Result<Vec<Effect<()>>, Fault>) {
     let fault = result.expect_err("the digests differ");
-    assert!(matches!(fault, Fault::Diverged { theirs: WRONG, .. }));
+    assert_matches!(fault, Fault::Diverged { theirs: WRONG, .. });
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Tests of the core's other inputs and effects: roles, snapshots, settings and reports.
 
+use std::assert_matches;
 use std::num::NonZeroU32;
 
 use super::world::{id, settings};
@@ -189,7 +190,7 @@ fn a_change_of_members_ends_the_polls_with_a_new_view() {
     let poll = world.poll(A, session);
     world.append(&Entry::Membership(Membership::default()));
     world.settle();
-    assert!(matches!(world.answer(poll), Some(Ok(Answer::Notifications(it))) if it.view != VIEW));
+    assert_matches!(world.answer(poll), Some(Ok(Answer::Notifications(it))) if it.view != VIEW);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Leases and retentions end neither early nor late.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use super::world::{World, id};
@@ -247,16 +248,13 @@ fn an_expiry_is_reported_only_when_it_is_applied() {
     assert_eq!(world.reports, []);
     world.settle();
     let reports = &world.reports[..];
-    assert!(
-        matches!(
-            reports,
-            [LeaderEvent::SessionsExpired {
-                count: 1,
-                lost: 1,
-                owner: Some(_)
-            }]
-        ),
-        "{reports:?}"
+    assert_matches!(
+        reports,
+        [LeaderEvent::SessionsExpired {
+            count: 1,
+            lost: 1,
+            owner: Some(_)
+        }]
     );
 }
 

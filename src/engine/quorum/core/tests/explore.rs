@@ -15,6 +15,7 @@
 //!   the last lease had ended.
 //! - A poll that comes after the release was answered names the lock.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::hash::BuildHasher as _;
 use std::sync::Arc;
@@ -150,7 +151,7 @@ impl State {
             let name = name("x");
             let options = exclusive();
             let acquired = state.prepare(Request::Acquire { id, name, options });
-            assert!(matches!(acquired, Ok(Answer::Acquired(_))), "{acquired:?}");
+            assert_matches!(acquired, Ok(Answer::Acquired(_)));
         }
         state.take(Event::Ask(A, RELEASE));
         state

@@ -1,5 +1,7 @@
 //! A withdrawal never frees a lock, whichever commands are in flight before it.
 
+use std::assert_matches;
+
 use super::world::id;
 use super::*;
 use crate::types::{Retention, Seq, SessionId};
@@ -118,7 +120,7 @@ fn a_waiter_stays_if_a_command_in_flight_grants_it_the_lock() {
         let copies = [early, next].map(|it| withdraw(world, it));
         world.settle();
         assert_eq!(copies.map(|it| world.answer(it)), [LEAVES, grant], "{how}");
-        assert!(matches!(state(world, next), Acquired::Granted(_)), "{how}");
+        assert_matches!(state(world, next), Acquired::Granted(_), "{how}");
     }
 }
 

@@ -8,16 +8,17 @@ use super::super::names::snapshot_name;
 use super::super::simulated::SimulatedDisk;
 use super::super::wal::recovery::verify;
 use super::super::{
-    Change, Disk, DiskError, DiskFile, DiskId, FileId, Identity, LogPosition, SnapshotStore, Wal,
+    Change, Disk, DiskError, DiskFile, DiskId, FileId, Identity, Position, SnapshotStore, Wal,
 };
 use super::history::{SEGMENT_BYTES, entry, open, write_all, writes};
+use crate::types::Term;
 
 const IDENTITY: Identity = Identity {
     disk: DiskId(7),
     cluster: None,
 };
 
-fn publish(disk: &SimulatedDisk, at: LogPosition) {
+fn publish(disk: &SimulatedDisk, at: Position) {
     let store = SnapshotStore::open(Arc::new(disk.clone())).expect("a store");
     let file = store.begin(at, b"header").expect("a file").finish();
     store.publish(&file.expect("written")).expect("renamed");
@@ -26,7 +27,13 @@ fn publish(disk: &SimulatedDisk, at: LogPosition) {
 /// A log of several segments, and the snapshot that its purge relies on.
 fn written() -> SimulatedDisk {
     let disk = SimulatedDisk::default();
-    publish(&disk, LogPosition { term: 5, index: 40 });
+    publish(
+        &disk,
+        Position {
+            term: Term(5),
+            index: 40,
+        },
+    );
     assert_eq!(write_all(&disk, &writes()), writes().len());
     disk
 }
@@ -154,7 +161,10 @@ fn a_check_reads_on_into_a_segment_that_is_begun_meanwhile() {
 fn a_check_reads_the_whole_snapshot() {
     let disk = written();
     let store = SnapshotStore::open(Arc::new(disk.clone())).expect("a store");
-    let at = LogPosition { term: 5, index: 41 };
+    let at = Position {
+        term: Term(5),
+        index: 41,
+    };
     let mut file = store.begin(at, b"header").expect("a file");
     file.push(&[7; 1_000]).expect("written");
     store

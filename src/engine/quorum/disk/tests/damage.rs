@@ -1,5 +1,6 @@
 //! Tests of corruption: a damaged log is refused, unless nothing is lost.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -73,7 +74,7 @@ fn a_log_whose_older_segments_lost_their_ends_is_refused() {
             let disk = written.copy();
             disk.tamper(name, |bytes| bytes[block * BLOCK..].fill(0));
             let error = open(&disk).expect_err("a part is gone");
-            assert!(matches!(error, DiskError::Damaged { .. }), "{error}");
+            assert_matches!(error, DiskError::Damaged { .. });
         }
     }
 }
@@ -85,7 +86,7 @@ fn a_log_without_one_of_its_files_is_refused() {
         let disk = written.copy();
         disk.forget(&name);
         let error = open(&disk).expect_err("a part is gone");
-        assert!(matches!(error, DiskError::Missing { .. }), "{error}");
+        assert_matches!(error, DiskError::Missing { .. });
     }
 }
 
@@ -96,7 +97,7 @@ fn the_log_of_another_disk_is_refused() {
         cluster: None,
     };
     let opened = Wal::open(Arc::new(written()), &identity, None, SEGMENT_BYTES);
-    assert!(matches!(opened, Err(DiskError::Damaged { .. })));
+    assert_matches!(opened, Err(DiskError::Damaged { .. }));
 }
 
 #[test]
@@ -111,11 +112,8 @@ fn a_member_without_a_log_or_a_snapshot_is_refused() {
         None,
         SEGMENT_BYTES,
     );
-    assert!(matches!(opened, Err(DiskError::Missing { .. })), "no log");
+    assert_matches!(opened, Err(DiskError::Missing { .. }), "no log");
     identity.cluster = None;
     let opened = Wal::open(Arc::new(written()), &identity, None, SEGMENT_BYTES);
-    assert!(
-        matches!(opened, Err(DiskError::Missing { .. })),
-        "no snapshot"
-    );
+    assert_matches!(opened, Err(DiskError::Missing { .. }), "no snapshot");
 }

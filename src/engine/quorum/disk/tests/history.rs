@@ -5,9 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::super::simulated::SimulatedDisk;
-use super::super::{
-    Change, Disk, DiskError, DiskId, Identity, LogEntry, LogPosition, Recovered, Wal,
-};
+use super::super::{Change, Disk, DiskError, DiskId, Identity, LogEntry, Position, Recovered, Wal};
+use crate::types::Term;
 
 /// The size of a segment: small, so that a short history fills several segments.
 pub(super) const SEGMENT_BYTES: u64 = 512;
@@ -21,8 +20,8 @@ pub(super) fn open_on(disk: Arc<dyn Disk>) -> Result<(Wal, Recovered), DiskError
         disk: DiskId(7),
         cluster: None,
     };
-    let snapshot = LogPosition {
-        term: u64::MAX,
+    let snapshot = Position {
+        term: Term(u64::MAX),
         index: u64::MAX,
     };
     Wal::open(disk, &identity, Some(snapshot), SEGMENT_BYTES)
@@ -31,7 +30,10 @@ pub(super) fn open_on(disk: Arc<dyn Disk>) -> Result<(Wal, Recovered), DiskError
 pub(super) fn entry(term: u64, index: u64, length: usize) -> LogEntry {
     let text = format!("{term}/{index} ");
     LogEntry {
-        at: LogPosition { term, index },
+        at: Position {
+            term: Term(term),
+            index,
+        },
         body: text.bytes().cycle().take(length).collect(),
     }
 }
@@ -54,7 +56,12 @@ pub(super) fn writes() -> Vec<Vec<Change>> {
     let append = |term, indexes: std::ops::Range<u64>| {
         Change::Append(indexes.map(|index| entry(term, index, 30)).collect())
     };
-    let purge = |term, index| Change::Purge(LogPosition { term, index });
+    let purge = |term, index| {
+        Change::Purge(Position {
+            term: Term(term),
+            index,
+        })
+    };
     let vote = |vote: &'static str| Change::Vote(Bytes::from_static(vote.as_bytes()));
     vec![
         vec![vote("first")],

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use super::super::{Change, DataDir, LogPosition, NeededFiles, SnapshotStore, Wal};
+use super::super::{Change, DataDir, NeededFiles, Position, SnapshotStore, Wal};
 use super::history::{SEGMENT_BYTES, entry};
 
 /// The files of a running member, on a real disk.
@@ -44,7 +44,7 @@ impl Running {
         self.append();
     }
 
-    fn append(&mut self) -> LogPosition {
+    fn append(&mut self) -> Position {
         let entry = entry(1, self.next, 400);
         let at = entry.at;
         self.next += 1;

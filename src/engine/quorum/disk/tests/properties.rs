@@ -6,8 +6,9 @@ use proptest::prelude::*;
 use proptest::sample;
 
 use super::super::simulated::{Fault, Names, SimulatedDisk};
-use super::super::{Change, LogPosition, Recovered};
+use super::super::{Change, Position, Recovered};
 use super::history::{apply, entry, open};
+use crate::types::Term;
 
 #[derive(Debug, Clone)]
 enum Step {
@@ -50,8 +51,8 @@ impl Kind {
                 let left = next.saturating_sub(entries).checked_sub(1);
                 Change::TruncateAfter(left.max(purged))
             }
-            Self::Purge(entries) => Change::Purge(LogPosition {
-                term,
+            Self::Purge(entries) => Change::Purge(Position {
+                term: Term(term),
                 index: purged.map_or(0, |purged| purged + 1) + entries,
             }),
             Self::Vote(vote) => Change::Vote(Bytes::from(vec![vote; 20])),

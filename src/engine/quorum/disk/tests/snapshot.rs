@@ -4,10 +4,14 @@ use std::sync::Arc;
 
 use super::super::names::snapshot_name;
 use super::super::simulated::{Fault, Names, SimulatedDisk};
-use super::super::{Disk as _, DiskError, LogPosition, SnapshotFile, SnapshotStore};
+use super::super::{Disk as _, DiskError, Position, SnapshotFile, SnapshotStore};
+use crate::types::Term;
 
-const fn at(index: u64) -> LogPosition {
-    LogPosition { term: 1, index }
+const fn at(index: u64) -> Position {
+    Position {
+        term: Term(1),
+        index,
+    }
 }
 
 fn open(disk: &SimulatedDisk) -> Result<SnapshotStore, DiskError> {

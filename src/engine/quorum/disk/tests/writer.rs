@@ -1,5 +1,6 @@
 //! Tests of the log's writer thread: order, group commit, and no write after a failure.
 
+use std::assert_matches;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, sync_channel};
@@ -93,7 +94,7 @@ async fn after_a_failure_nothing_is_written_and_every_change_gets_the_error() {
     disk.fail_at(disk.operations() + 2, Fault::Fails);
     assert!(submit(&writer, 0..1).iter().eq([(0, false)]));
     let error = writer.failed().await;
-    assert!(matches!(error, DiskError::Io { .. }), "{error}");
+    assert_matches!(error, DiskError::Io { .. });
     let operations = disk.operations();
     assert!(submit(&writer, 1..3).iter().eq([(1, false), (2, false)]));
     drop(writer);

@@ -1,5 +1,6 @@
 //! Tests of the network for openraft: when it dials a member, and what it sends.
 
+use std::assert_matches;
 use std::io;
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -27,8 +28,8 @@ use super::super::types::{Data, RaftEntry, RaftLogId, RaftVote, Types};
 use super::store::health_of;
 use crate::config::{LONGEST_WAIT, MAX_FRAME_BYTES, MAX_PAYLOAD_BYTES, Timing};
 use crate::engine::quorum::core::Timeouts;
+use crate::engine::quorum::disk::SnapshotStore;
 use crate::engine::quorum::disk::simulated::SimulatedDisk;
-use crate::engine::quorum::disk::{LogPosition, SnapshotStore};
 use crate::engine::quorum::link::{LinkConfig, Links};
 use crate::engine::quorum::protocol::{
     Append, Appended, Ballot, Candidacy, Consensus, Installed, Position, SnapshotPart, Transfer,
@@ -225,7 +226,7 @@ async fn a_member_behind_a_slow_network_gets_the_log() {
 #[tokio::test(start_paused = true)]
 async fn a_member_that_takes_one_part_at_a_time_gets_the_snapshot() {
     let store = SnapshotStore::open(Arc::new(SimulatedDisk::default())).expect("it is empty");
-    let mut file = store.begin(LogPosition::default(), &[]).expect("it writes");
+    let mut file = store.begin(Position::default(), &[]).expect("it writes");
     (0..5).for_each(|chunk| file.push(&[chunk]).expect("it writes"));
     let snapshot = Snapshot {
         meta: SnapshotMeta::default(),
@@ -246,11 +247,8 @@ async fn a_member_is_blamed_for_lost_entries_but_not_for_reordered_appends() {
         ..Recorder::new(Duration::ZERO)
     };
     let mut member = recorder.clone().connect().await;
-    assert!(matches!(
-        send(&mut member, 0..2, 1).await[..],
-        [Ok(Ok(_)), Err(_)]
-    ));
-    assert!(matches!(send(&mut member, 1..2, 1).await[..], [Ok(Ok(_))]));
+    assert_matches!(send(&mut member, 0..2, 1).await[..], [Ok(Ok(_)), Err(_)]);
+    assert_matches!(send(&mut member, 1..2, 1).await[..], [Ok(Ok(_))]);
     assert_eq!(errors.text(), "");
 
     recorder
@@ -258,7 +256,7 @@ async fn a_member_is_blamed_for_lost_entries_but_not_for_reordered_appends() {
         .lock()
         .expect("no test panicked with it")
         .take();
-    assert!(matches!(send(&mut member, 2..3, 1).await[..], [Err(_)]));
+    assert_matches!(send(&mut member, 2..3, 1).await[..], [Err(_)]);
     assert!(errors.text().contains("has lost what it had on disk"));
 }
 

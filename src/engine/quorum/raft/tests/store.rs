@@ -1,5 +1,6 @@
 //! openraft's own tests of a store.
 
+use std::assert_matches;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -201,7 +202,7 @@ async fn consensus_goes_on_while_the_old_log_is_removed() {
         index: 7,
     };
     let purged = log.purge(last.into()).now_or_never();
-    assert!(matches!(purged, Some(Ok(()))), "{purged:?}");
+    assert_matches!(purged, Some(Ok(())));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,5 +1,7 @@
 //! Requests that a backup relays to its primary.
 
+use std::assert_matches;
+
 use super::*;
 
 #[test]
@@ -25,7 +27,7 @@ fn a_backup_relays_up_to_its_limit_and_never_relays_a_relayed_request() {
     assert_eq!(world.reply_to(over), full(Resource::Calls));
     world.run_to_rest();
     let answer = world.reply_to(opened);
-    assert!(matches!(answer, Some(Ok(_))), "{answer:?}");
+    assert_matches!(answer, Some(Ok(_)));
     assert_eq!(world.reply_to(refused), full(Resource::Clients));
 }
 
@@ -62,7 +64,7 @@ fn a_relay_whose_connection_broke_is_sent_again_when_the_primary_has_answered() 
     world.reset();
     world.run_to_rest();
     let answer = world.reply_to(token);
-    assert!(matches!(answer, Some(Ok(_))), "{answer:?}");
+    assert_matches!(answer, Some(Ok(_)));
     assert_eq!(world.role(A), RoleName::Primary);
     assert_eq!(view(&world, A), View::first(A), "no failover");
     let again = RelayId(u64::MAX);
