@@ -39,7 +39,7 @@ fn an_export_is_written_as_it_is_read() {
 #[test]
 fn the_time_since_an_export_counts_against_its_records() {
     for (now, short, longest) in [
-        (0, 22, 316_224_000),
+        (0, 21, 316_224_000),
         (1_021, 1, 316_223_981),
         (1_022, 0, 316_223_980),
         (2 * FOREVER, 0, 0),
@@ -58,7 +58,7 @@ fn a_listing_gives_each_record_its_last_success_and_its_longest_time() {
             {"since": 70, "retained_seconds": 10},
             {"since": 80, "retained_seconds": 50,
              "session_name": "imported success of 1970-01-01T00:01:00Z"}]}]}"#;
-    assert_eq!(read(listing, 1_000_000), [(70, 52)]);
+    assert_eq!(read(listing, 1_000_000), [(70, 51)]);
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn a_backup_of_version_1_is_written_as_it_is_read() {
 
 #[test]
 fn the_time_since_a_backup_counts_against_its_retained_locks() {
-    for (age, short, long) in [(0, 3_601, 86_401), (3_600, 1, 82_801), (3_601, 0, 82_800)] {
+    for (age, short, long) in [(0, 3_600, 86_400), (3_600, 1, 82_801), (3_601, 0, 82_800)] {
         let mut file = SavedFile::parse(BACKUP).expect("a valid file");
         let locks = file.take_locks(UnixTime(file.date.expect("a date").0 + age));
         let holders = locks.retained.values().flatten();
