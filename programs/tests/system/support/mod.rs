@@ -6,7 +6,6 @@ pub(crate) mod group;
 pub(crate) mod load;
 pub(crate) mod lockc;
 pub(crate) mod one_sided;
-#[cfg(target_os = "linux")]
 pub(crate) mod preload;
 pub(crate) mod program;
 mod signals;
