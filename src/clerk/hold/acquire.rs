@@ -425,7 +425,8 @@ impl TimedRequest {
 
     pub(super) fn timed_out(&self, name: &LockName) -> AcquireError {
         let waited = self.limit.filter(|_| !self.is_try);
-        let (shared, weight) = (&self.clerk.shared, self.attributes.weight.get());
+        let shared = &self.clerk.shared;
+        let weight = self.attributes.weight.get();
         AcquireError::TimedOut {
             name: name.clone(),
             after: waited.map_or(Duration::ZERO, |limit| limit.after),
