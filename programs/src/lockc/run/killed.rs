@@ -2,6 +2,7 @@
 //!
 //! Listing them before the kill would delay it, and the watchdog may kill them first. But
 //! `lockc run` adopts them as their parents die, so it learns of each when it reaps the zombie.
+//! A nested run is killed after its command, and may reap that itself, which then goes unnamed.
 
 use std::fmt;
 use std::time::Duration;

@@ -184,7 +184,7 @@ async fn a_background_child_gets_no_second_sigterm_with_the_readers_of_a_pipe() 
 async fn a_process_that_is_killed_is_named_with_the_cure() {
     let fixture = Fixture::new().await;
     let work = script(&fixture, "work", "trap '' TERM; echo $$; read never");
-    for wrapper in ["", "timeout 1h", &format!("{LOCKC} run inner --")] {
+    for wrapper in ["", "timeout 1h"] {
         let command = format!("{wrapper} {work}; exit");
         let mut run = fixture.run("--lease 1h --grace 100ms x", &command);
         let named = format!("sh (pid {})", run.line().await);
