@@ -100,16 +100,20 @@ async fn the_groups_of_a_run_that_is_cut_short_end_before_it_does() {
         format!("{LOCKC} run --lease 1h inner-$$ -- {WORK}; exit"),
     ];
     for (number, script) in scripts.iter().enumerate() {
-        for (round, cut) in CUTS.into_iter().enumerate() {
-            let name = format!("{number}-{round}");
-            let mut run = Run::start(&fixture, BRIEF_GRACE, &name, script).await;
-            run.cut(&fixture, &name, cut).await;
-            run.lockc.exited().await;
-            if matches!(cut, Cut::Lockc(Signal::KILL)) {
-                run.witness.is_freed().await;
-            } else {
-                assert!(has_exited(run.work), "{cut:?}: {script}");
-            }
+        assert_ends_at_each_cut(&fixture, number, script).await;
+    }
+}
+
+async fn assert_ends_at_each_cut(fixture: &Fixture, number: usize, script: &str) {
+    for (round, cut) in CUTS.into_iter().enumerate() {
+        let name = format!("{number}-{round}");
+        let mut run = Run::start(fixture, BRIEF_GRACE, &name, script).await;
+        run.cut(fixture, &name, cut).await;
+        run.lockc.exited().await;
+        if matches!(cut, Cut::Lockc(Signal::KILL)) {
+            run.witness.is_freed().await;
+        } else {
+            assert!(has_exited(run.work), "{cut:?}: {script}");
         }
     }
 }
@@ -156,20 +160,8 @@ async fn a_session_whose_parent_is_in_the_job_ends_before_a_run_that_is_cut_shor
         format!("(setsid -w setsid -w timeout 1h {WORK}; exit); exit"),
         format!("{LOCKC} run --lease 1h inner-$$ -- setsid -w {WORK}; exit"),
     ];
-    let check = async |(number, script): (usize, &String)| {
-        for (round, cut) in CUTS.into_iter().enumerate() {
-            let name = format!("{number}-{round}");
-            let mut run = Run::start(&fixture, BRIEF_GRACE, &name, script).await;
-            run.cut(&fixture, &name, cut).await;
-            run.lockc.exited().await;
-            if matches!(cut, Cut::Lockc(Signal::KILL)) {
-                run.witness.is_freed().await;
-            } else {
-                assert!(has_exited(run.work), "{cut:?}: {script}");
-            }
-        }
-    };
-    join_all(scripts.iter().enumerate().map(check)).await;
+    let scripts = scripts.iter().enumerate();
+    join_all(scripts.map(|(number, it)| assert_ends_at_each_cut(&fixture, number, it))).await;
 }
 
 /// There the watchdog sends the first signal, and `lockc` can no longer find the session itself.
