@@ -620,6 +620,25 @@ fn verdict_without_leader(members: u64, listed: &str) -> String {
 }
 
 #[test]
+fn a_member_without_its_files_forbids_a_restart_with_or_without_a_leader() {
+    let judge = |reports: &[ServerReport]| {
+        let status = ClusterStatus::new(reports);
+        assert!(status.verdict().ends_with("restart no server."));
+        status.serves
+    };
+    let mut state = status(ServerId::B, RoleName::Follower);
+    state.member = Some(member(2, 1));
+    state.data_fault = Some("its log is missing".to_owned());
+    let mut reports = cluster(3, &[]);
+    reports[1] = report(ServerId::B, Ok(state.clone()));
+    assert!(judge(&reports));
+
+    state.role = RoleName::Starting;
+    state.member.insert(member(2, 1)).leader = None;
+    assert!(!judge(&[report(ServerId::B, Ok(state))]));
+}
+
+#[test]
 fn a_cluster_is_said_not_to_serve_only_if_the_silent_members_are_no_majority() {
     for (members, listed) in [(3, "ab-"), (3, "ab"), (3, "a0-"), (3, "ab--"), (5, "abc--")] {
         let verdict = verdict_without_leader(members, listed);
