@@ -155,7 +155,7 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
     },
 
     async "runs the test of the manual"(t) {
-      const source = documented("../docs/testing-python-node.md", "node:test");
+      const source = documented("../docs/node.md", "node:test");
       const file = write("billing.test.mjs", source);
       const env = { PATH: dirname(LOCKD) + delimiter + String(process.env.PATH) };
       const program = new Program(t, process.execPath, ["--test-reporter=tap", file], { cwd, env });
@@ -163,7 +163,7 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
     },
 
     async "keeps the pending callback of a failed test from the next test of the manual"(t) {
-      const source = `${documented("../docs/testing-python-node.md", "node:test")}
+      const source = `${documented("../docs/node.md", "node:test")}
         test("fails under its lock", async (t) => {
           const { locks } = startServers(t);
           await new Promise((begun) => bill(locks, () => new Promise(() => begun())));

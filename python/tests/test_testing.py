@@ -32,7 +32,7 @@ def is_listening(address: str) -> bool:
 
 
 def page(language: str, index: int = 0) -> str:
-    text = (ROOT / "docs/testing-python-node.md").read_text()
+    text = (ROOT / "docs/python.md").read_text().partition("\n## Testing\n")[2]
     return re.findall(rf"```{language}\n(.*?)```", text, re.DOTALL)[index]
 
 

@@ -79,7 +79,7 @@ class FirstYear:
         self.site.follow([wait])
 
     def reload(self) -> None:
-        self.site.follow(self.operations["Reload"])
+        self.site.follow(self.operations["Check"] + self.operations["Reload"])
 
     def ask_prometheus(self, query: str) -> Any:
         curl = f"curl -fsS --data-urlencode 'query={query}' http://127.0.0.1:9090/api/v1/query"
@@ -141,8 +141,9 @@ class FirstYear:
         assert server.run(f"cat {path}") == policy, "the typo has reached a server"
 
         server.run(f"echo typo >>{path}")
-        for block in [self.operations["Reload"][-1], self.operations["Rolling restart"][-1]]:
-            assert server.run(f"set +e\n{block.text}\necho $?") == "2\n"
+        for step, code in [("Check", 2), ("Reload", 1), ("Rolling restart", 2)]:
+            block = self.operations[step][-1]
+            assert server.run(f"set +e\n{block.text}\necho $?") == f"{code}\n", step
         assert process(server) == before, "the server was restarted"
         self.site.follow([copy])
         self.reload()
@@ -197,7 +198,8 @@ class FirstYear:
         self.site.follow([remove, stop])
         assert old.run("pgrep --exact lockd || ls -A /var/lib/lockd") == ""
         self.site.servers[-1] = new
-        self.site.follow([*preparation, start, Block(add.text.replace(old.name, new.name))])
+        self.site.follow([*preparation, *self.operations["Check"], start])
+        self.site.follow([Block(add.text.replace(old.name, new.name))])
         self.site.leader()
         after = self.members()
         assert len(after) == len(before) and len(before - after) == 1, (before, after)

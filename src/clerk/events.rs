@@ -1,5 +1,5 @@
 //! The events that applications count. Their names, fields and codes are API.
-//! `docs/client-events.md` has the table, which a test compares with this file's output.
+//! `events.md` has the table, which a test compares with this file's output.
 
 use std::time::Duration;
 

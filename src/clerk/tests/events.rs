@@ -1,4 +1,4 @@
-//! The events that applications count, against the tables of the manual.
+//! The events that applications count, against the tables of the API documentation.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use crate::rpc::DialError;
 use crate::service::{Acquired, Refusal};
 use crate::types::{LockName, Token};
 
-const PAGE: &str = include_str!("../../../docs/client-events.md");
+const PAGE: &str = include_str!("../events.md");
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -33,7 +33,7 @@ fn ends_of_holds(log: &Log) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_named_events_and_their_fields_are_those_of_the_manual() {
+async fn the_named_events_and_their_fields_are_the_documented_ones() {
     let pair = Pair::up().await;
     let (log, _keeps) = Log::keep(Level::DEBUG);
     let clerk = pair.clerk().await;
@@ -72,7 +72,7 @@ async fn the_named_events_and_their_fields_are_those_of_the_manual() {
 }
 
 #[test]
-fn the_codes_are_those_of_the_manual() {
+fn the_codes_are_the_documented_ones() {
     use LossReason::{Broken, Closed, Diverged, Expired, HeldTooLong, SessionLost};
     let (log, _keeps) = Log::keep(Level::DEBUG);
     let name = LockName::new("x").expect("a name");

@@ -49,9 +49,10 @@ pub(in crate::lockc) struct RunOptions {
     /// Run only until the command has succeeded once in this period: `1h`, `@daily`, `0 3 * * MON`
     ///
     /// Whoever comes later in the period, on any machine, exits with 0 without running it. After a
-    /// failure, the next candidate runs it. The command runs again if its machine dies before the
-    /// success is recorded, or if a pair loses both servers. This machine's clock at the start of
-    /// `lockc` decides the period, and `LOCK_PERIOD` has its first second.
+    /// failure, the next candidate runs it. The command also runs again if a signal has asked it to
+    /// stop, if its machine dies before the success is recorded, or if a pair loses both servers.
+    /// This machine's clock at the start of `lockc` decides the period, and `LOCK_PERIOD` has its
+    /// first second.
     ///
     /// A schedule has the five fields of crontab(5). A period lasts from one of its times to the
     /// next, and a start up to a minute early counts for the coming one. `lockc` schedules nothing.
