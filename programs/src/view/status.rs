@@ -407,6 +407,12 @@ impl Member {
         }
     }
 
+    /// After a restart, a member has only the state of its snapshot until a leader says how much of
+    /// its log is committed.
+    fn has_old_state(&self) -> bool {
+        self.state == NO_LEADER && self.applied < self.last
+    }
+
     /// In the order of [`MEMBER_ROWS`].
     fn cells(&self) -> [String; MEMBER_ROWS.len()] {
         let index = |index: Option<u64>| index.map_or_else(|| "-".to_owned(), |it| it.to_string());
@@ -496,15 +502,23 @@ impl Known {
             Some(member) => (member.state, member.up_to_date),
             None => (self.role, self.in_sync),
         };
+        let is_known = !self.member.as_ref().is_some_and(Member::has_old_state);
+        let figure = |it: u64| {
+            if is_known {
+                it.to_string()
+            } else {
+                "-".to_owned()
+            }
+        };
         [
             address,
             format!("{role}{}", if self.alone { " (alone)" } else { "" }),
             view.or(term).unwrap_or_else(|| "-".to_owned()),
             self.op.to_string(),
             if in_sync { "yes" } else { "no" }.to_owned(),
-            self.clients.to_string(),
-            self.locks.to_string(),
-            self.waiters.to_string(),
+            figure(self.clients),
+            figure(self.locks),
+            figure(self.waiters),
             self.memory(),
             humantime::format_duration(uptime).to_string(),
         ]

@@ -508,6 +508,23 @@ fn the_table_shows_how_far_members_are_behind_the_leader_and_the_size_of_their_d
 }
 
 #[test]
+fn the_table_has_no_locks_for_a_member_that_waits_for_a_leader_to_apply_its_log() {
+    use RoleName::{Follower, Starting};
+    for (role, applied, locks) in [
+        (Starting, None, "-"),
+        (Starting, Some(2), "-"),
+        (Starting, Some(3), "1"),
+        (Follower, Some(2), "1"),
+    ] {
+        let mut state = status(ServerId::A, role);
+        state.member.insert(member(1, 2)).applied = applied;
+        let table = ClusterStatus::new(&[report(ServerId::A, Ok(state))]).table(None);
+        let row = table.lines().find_map(|line| line.strip_prefix("locks"));
+        assert_eq!(row.map(str::trim), Some(locks), "{role:?} {applied:?}");
+    }
+}
+
+#[test]
 fn a_server_that_was_paused_and_is_unconfirmed_is_told() {
     let status = ClusterStatus::new(&pair(|primary, _| primary.unconfirmed = true));
     let table = status.table(None);

@@ -136,8 +136,9 @@ export const showServers = (status = { servers: [] }) => {
     const view = it.view == null ? it.member?.term : `${it.view}${it.view_primary}`;
     const role = it.member?.state ?? it.role + (it.alone ? " (alone)" : "");
     const isInSync = it.member?.up_to_date ?? it.in_sync;
-    // A server that has applied nothing yet knows nothing of the state, as after a restart.
-    const ifKnown = (figure) => (it.cluster && it.op > 0 ? figure : null);
+    // After a restart, a member has only the state of its snapshot until it has a leader.
+    const isOld = role === "no leader" && (it.member.applied ?? -1) < (it.member.last ?? -1);
+    const ifKnown = (figure) => (it.cluster && it.op > 0 && !isOld ? figure : null);
     const made = row([
       name, it.address, role, isInSync ? "yes" : "no",
       view, ...[lastOp - it.op, it.clients, it.locks, it.waiters].map(ifKnown),
