@@ -282,9 +282,10 @@ class FirstYear:
         self.operate("lockc lock jobs/paused; lockc backup backup.json")
         self.operate(f"scp backup.json root@{chosen.name}.example:/var/lib")
         chosen.run("chown lockd /var/lib/backup.json")
-        self.holder.run(
-            f"{LOAD_VARIABLES}; lockc run jobs/paused -- touch resumed &>/dev/null &", "app"
-        )
+        # Only with `-w`, and once it is in the queue, does a plain run wait through an outage.
+        waiter = "lockc run -w 1h jobs/paused -- touch resumed"
+        self.holder.run(f"{LOAD_VARIABLES}; {waiter} &>/dev/null &", "app")
+        wait_until("it waits", lambda: self.site.ask("show jobs/paused")["waiters"])
         for block in chain(*sections("restore.md").values()):
             if "lockd restore" in block.text:
                 block.text = block.text.replace(SURVIVOR, source)
