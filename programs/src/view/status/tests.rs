@@ -640,12 +640,14 @@ fn verdict_without_leader(members: u64, listed: &str) -> String {
 fn a_member_without_its_files_forbids_a_restart_with_or_without_a_leader() {
     let judge = |reports: &[ServerReport]| {
         let status = ClusterStatus::new(reports);
-        assert!(status.verdict().ends_with("restart no server."));
+        let verdict = status.verdict();
+        assert!(verdict.ends_with("restart no server."), "{verdict}");
         status.serves
     };
     let mut state = status(ServerId::B, RoleName::Follower);
     state.member = Some(member(2, 1));
     state.data_fault = Some("its log is missing".to_owned());
+    state.in_sync = false;
     let mut reports = cluster(3, &[]);
     reports[1] = report(ServerId::B, Ok(state.clone()));
     assert!(judge(&reports));
