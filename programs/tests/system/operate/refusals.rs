@@ -207,7 +207,10 @@ async fn a_listed_server_that_still_answers_stops_a_restore_before_its_wait() {
     pair.list_three();
     for site in [serving().await, pair] {
         let line = site.restore_line(2, "saved.json --wait 1h");
-        site.exits(&line, 69, &[&site.addresses[0]]).await;
+        let said = site.exits(&line, 69, &[]).await.stderr;
+        // Both servers of the pair serve, and the one that answers first is named.
+        let is_named = |it| said.contains(&format!("serves at {it}"));
+        assert!(site.addresses[..2].iter().any(is_named), "{said}");
     }
 }
 
