@@ -101,7 +101,7 @@ performance *ARGS:
     cargo bench --locked --features jemalloc --bench performance -- {{ ARGS }}
 
 # Upgrade servers of each of the RELEASES to this build under load, and back (needs the git history)
-upgrade +RELEASES="9b38ce9f":
+upgrade +RELEASES="e0ac6871":
     #!/usr/bin/env bash
     set -euo pipefail
     target=${CARGO_TARGET_DIR:-$PWD/target}

@@ -66,7 +66,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: lockd
-          image: lockservice:0.17.0 # built from packaging/Containerfile
+          image: lockservice:0.18.0 # built from packaging/Containerfile
           args: [member]
           env:
             - name: POD

@@ -1,4 +1,4 @@
-//! The clients of 0.16.0 work against this build's servers.
+//! The clients of 0.17.0 work against this build's servers.
 //!
 //! `scripts/upgrade` runs the real ones.
 

@@ -1,4 +1,4 @@
-//! No command, option, variable, metric or route of 0.16.0 disappears.
+//! No command, option, variable, metric or route of 0.17.0 disappears.
 
 use std::collections::BTreeSet;
 

@@ -9,7 +9,7 @@ pub(super) struct Release(&'static str);
 
 impl Release {
     /// The release whose clients, options, metrics and routes keep working.
-    pub(super) const PROMISED: Self = Self("0.16.0");
+    pub(super) const PROMISED: Self = Self("0.17.0");
 
     /// The last release that has no `lockc backup`.
     pub(super) const BEFORE_BACKUPS: Self = Self("0.15.0");
@@ -36,8 +36,8 @@ impl Release {
         let versions = entries.filter_map(|entry| entry.split(['[', ']']).nth(1));
         let versions: Vec<_> = versions.filter(|it| *it != "Unreleased").collect();
         let known = [
-            "0.16.0", "0.15.0", "0.14.0", "0.13.0", "0.12.0", "0.11.0", "0.10.0", "0.9.0", "0.8.0",
-            "0.7.0", "0.6.0", "0.5.0", "0.4.0", "0.3.0", "0.2.0", "0.1.0",
+            "0.17.0", "0.16.0", "0.15.0", "0.14.0", "0.13.0", "0.12.0", "0.11.0", "0.10.0",
+            "0.9.0", "0.8.0", "0.7.0", "0.6.0", "0.5.0", "0.4.0", "0.3.0", "0.2.0", "0.1.0",
         ];
         assert!(versions.ends_with(&known), "{versions:?}");
         versions.into_iter().map(Self)

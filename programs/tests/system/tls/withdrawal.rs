@@ -314,7 +314,7 @@ async fn a_reload_during_the_handshake_is_noticed() {
 
 /// The bytes with which a client opens a connection.
 fn preface() -> Vec<u8> {
-    let preface = include_str!("../compatibility/0.16.0/preface.txt").trim();
+    let preface = include_str!("../compatibility/0.17.0/preface.txt").trim();
     let byte = |at| u8::from_str_radix(&preface[2 * at..][..2], 16).expect("hexadecimal");
     (0..preface.len() / 2).map(byte).collect()
 }
