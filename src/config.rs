@@ -74,9 +74,13 @@ pub const MAX_NESTING: usize = 8;
 /// of a session without them.
 pub const TEXT_BYTES_PER_CLIENT: u64 = 256;
 
+/// How many eighths of the memory for the state locks may take. The rest is for sessions, so that
+/// clients can still connect and unlock.
+pub(crate) const EIGHTHS_FOR_LOCKS: u64 = 7;
+
 /// Into how many steps a primary divides a retention. After each step it replicates the remaining
 /// time, from which a new primary continues. Four: a failover extends a retention by at most a
-/// quarter of its remaining time. A step takes at least a second, and less than a minute.
+/// quarter. `engine/leader/retention_timer.rs` has the bounds of a step.
 pub const RETENTION_STEPS: u32 = 4;
 
 /// The maximum number of holders and waiters of each lock in a listing. Four: a lock rarely has

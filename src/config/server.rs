@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
-use super::CALLS_PER_CONNECTION;
+use super::{CALLS_PER_CONNECTION, EIGHTHS_FOR_LOCKS};
 
 /// The maximum size of the patterns of the locks that a client may see, in bytes. 16 KiB: hundreds
 /// of names, and a quarter of a frame. They are relayed with each request for a listing.
@@ -171,11 +171,10 @@ impl Limits {
         self.share(7)
     }
 
-    /// How much of that memory locks may take. The rest is for sessions, so that clients can still
-    /// connect and unlock.
+    /// How much of that memory locks may take.
     #[must_use]
     pub(crate) fn lock_bytes(&self) -> u64 {
-        self.state_bytes() / 8 * 7
+        self.state_bytes() / 8 * EIGHTHS_FOR_LOCKS
     }
 
     /// Returns the limits for the record of a job that is running already. They have room for 1,024

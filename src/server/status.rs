@@ -32,6 +32,7 @@ impl Shared {
             server: self.me,
             state_limit: status.state_limit.or(own_limit),
             memory_limit: limits.memory,
+            limits: Some(limits.into()),
             uptime,
             process: ProcessId::of_this_process(),
             cpu_time: cpu_time(),

@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
+use super::limits::StateLimits;
 use super::{AccessStatus, DifferentLimits, LimitUsage, MemberTiming, Obstacle, RoleName};
+use crate::config::EIGHTHS_FOR_LOCKS;
 use crate::types::{ClusterId, Digest, MemberId, OpNumber, ProcessId, ServerId, Term, Token, View};
 
 /// The additional status of a member of a cluster of three or five servers.
@@ -67,6 +69,37 @@ impl fmt::Display for IsolationAddressStatus {
         match &self.problem {
             None => f.write_str("answers"),
             Some(problem) => write!(f, "does not answer: {problem}"),
+        }
+    }
+}
+
+/// How far the transfer of a pair's state to a returning server is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum SyncProgress {
+    /// This server has the state, and sends it.
+    Sending {
+        /// How much of its snapshot it has sent. The operations since then follow at 100.
+        percent: u64,
+    },
+    /// This server receives the state.
+    Receiving {
+        /// How many locks have arrived, including the records of jobs.
+        locks: u64,
+    },
+}
+
+/// Text that follows the name of the server.
+impl fmt::Display for SyncProgress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Sending { percent } => {
+                write!(f, "is syncing its peer: {percent} % of the state is sent")
+            }
+            Self::Receiving { locks } => write!(
+                f,
+                "is receiving the state from its peer: {locks} locks and records so far"
+            ),
         }
     }
 }
@@ -194,6 +227,12 @@ pub struct ServerStatus {
     /// a listed address. A clerk whose list has that cluster skips this server.
     #[serde(default)]
     pub displaced_by: Option<ClusterId>,
+    /// How far the sync is that a server of a pair sends or receives.
+    #[serde(default)]
+    pub sync: Option<SyncProgress>,
+    /// Its own limits on the size of the state.
+    #[serde(default)]
+    pub limits: Option<StateLimits>,
     /// When this process asked for the status, and when it had it.
     #[serde(skip)]
     pub(crate) exchange: Option<(Instant, Instant)>,
@@ -206,6 +245,33 @@ impl ServerStatus {
         let member = self.member.map(|member| member.id.to_string());
         let letter = self.server.map(|server| server.to_string());
         member.or(letter).unwrap_or_default()
+    }
+
+    /// The option of this member that is too small for the state, so that it would refuse clients
+    /// as the leader.
+    ///
+    /// A cluster whose members have equal limits may be just above them, by its sessions and the
+    /// records of running jobs. It is full, but no member is worse than the `others`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn outgrown_option(&self, others: &[&Self]) -> Option<&'static str> {
+        self.member?;
+        let is_outgrown = |used: u64, limit: fn(&Self) -> Option<u64>| {
+            let has_more = |own| others.iter().any(|it| limit(it).is_some_and(|it| it > own));
+            limit(self).is_some_and(|own| used > own && has_more(own))
+        };
+        let memory = |it: &Self| Some(it.state_limit.unwrap_or(u64::MAX));
+        let opens_no_session = self.state_bytes / 8 > memory(self)? / EIGHTHS_FOR_LOCKS;
+        let usage = self.usage.unwrap_or_default();
+        if opens_no_session || is_outgrown(self.state_bytes, memory) {
+            Some("--max-memory")
+        } else if is_outgrown(usage.locks, |it| Some(it.limits?.locks)) {
+            Some("--max-locks")
+        } else if is_outgrown(usage.clients, |it| Some(it.limits?.clients)) {
+            Some("--max-clients")
+        } else {
+            None
+        }
     }
 
     /// Notes between which moments of this process the server has read its clock.
@@ -290,6 +356,8 @@ impl ServerStatus {
             clock: None,
             opens_in: None,
             displaced_by: None,
+            sync: None,
+            limits: None,
             exchange: None,
         }
     }

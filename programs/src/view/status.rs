@@ -14,8 +14,8 @@ use serde::Serialize;
 use self::timing::Timing;
 use super::table::{Column, table};
 use lockservice::clerk::{
-    AttemptError, DialError, IsolationAddressStatus, MemberStatus, Obstacle, PeerStatus, RoleName,
-    ServerReport, ServerStatus, is_whole, mix,
+    AttemptError, DialError, DifferentLimits, IsolationAddressStatus, MemberStatus, Obstacle,
+    PeerStatus, RoleName, ServerReport, ServerStatus, SyncProgress, is_whole, mix,
 };
 use lockservice::internals::server::TokenLead;
 
@@ -105,6 +105,17 @@ struct Known {
     /// For how long it still opens no session, after its pair has started empty.
     #[serde(skip_serializing_if = "Option::is_none")]
     opens_in_seconds: Option<f64>,
+    /// How much of the state it has sent to a returning peer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sync_sent_percent: Option<u64>,
+    /// How many locks it has received from its peer, before it has a role.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sync_received_locks: Option<u64>,
+    #[serde(skip)]
+    sync: Option<SyncProgress>,
+    /// The option that is too small for the state.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    too_small: Option<&'static str>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     isolation_addresses: Vec<IsolationAddressStatus>,
     /// Whether it was asked to stop.
@@ -231,7 +242,7 @@ impl ClusterStatus {
             serves: verdict::serves(&servers) && mix.is_none(),
             reason: None,
             mixed_clusters: mix.map(|mix| mix.to_string()),
-            different_limits: reports.iter().find_map(different_limits),
+            different_limits: reports.iter().find_map(|it| different_limits(it, reports)),
             different_access_policies: have_different_policies(reports),
             tokens_follow_clock: servers.iter().filter_map(|it| it.tokens_follow_clock).min(),
             tokens_ahead_seconds: tokens_ahead.map(|ahead| ahead.as_secs()),
@@ -288,10 +299,20 @@ impl ClusterStatus {
     }
 }
 
-/// The limits that differ, as one of the servers knows them, even while the other server is down.
-fn different_limits(report: &ServerReport) -> Option<String> {
-    let limits = report.status.as_ref().ok()?.different_limits?;
-    let places = [report.server, report.server.peer()].map(|server| format!("at {server}"));
+/// The limits in which a server differs from another of `all`. The server of a pair knows them even
+/// while its peer is down.
+fn different_limits(report: &ServerReport, all: &[ServerReport]) -> Option<String> {
+    let status = report.status.as_ref().ok()?;
+    let (other, limits) = if status.member.is_some() {
+        let ours = status.limits?;
+        all.iter().find_map(|other| {
+            let theirs = other.status.as_ref().ok()?.limits?;
+            (theirs != ours).then_some((other.server, DifferentLimits { ours, theirs }))
+        })?
+    } else {
+        (report.server.peer(), status.different_limits?)
+    };
+    let places = [report.server, other].map(|server| format!("at {server}"));
     Some(limits.options(places.each_ref().map(String::as_str)))
 }
 
@@ -448,6 +469,16 @@ impl Known {
             unconfirmed: status.unconfirmed,
             cut_off: status.cut_off,
             opens_in_seconds: status.opens_in.map(|it| it.as_secs_f64()),
+            sync_sent_percent: match status.sync {
+                Some(SyncProgress::Sending { percent }) => Some(percent),
+                _ => None,
+            },
+            sync_received_locks: match status.sync {
+                Some(SyncProgress::Receiving { locks }) => Some(locks),
+                _ => None,
+            },
+            sync: status.sync,
+            too_small: status.outgrown_option(servers),
             isolation_addresses: status.isolation_addresses.clone(),
             stopping: status.stopping,
             data_fault: status.data_fault.clone(),
@@ -500,6 +531,7 @@ impl Known {
         let uptime = std::time::Duration::from_secs(self.uptime_seconds);
         let (role, in_sync) = match &self.member {
             Some(member) => (member.state, member.up_to_date),
+            None if self.sync_received_locks.is_some() => ("syncing", false),
             None => (self.role, self.in_sync),
         };
         let is_known = !self.member.as_ref().is_some_and(Member::has_old_state);
@@ -517,7 +549,7 @@ impl Known {
             self.op.to_string(),
             if in_sync { "yes" } else { "no" }.to_owned(),
             figure(self.clients),
-            figure(self.locks),
+            figure(self.sync_received_locks.unwrap_or(self.locks)),
             figure(self.waiters),
             self.memory(),
             humantime::format_duration(uptime).to_string(),

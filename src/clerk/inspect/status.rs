@@ -164,7 +164,7 @@ pub fn mix(reports: &[ServerReport]) -> Option<MixedClusters> {
 
 /// Whether the cluster survives the loss of any one server: one leads, all others follow it in the
 /// same view or term, and each is in sync. Where a majority must be left, that takes three, each of
-/// which can connect to all others.
+/// which can connect to all others, and has limits that the state fits into.
 ///
 /// A cluster of one survives no loss, but lacks nothing either: it is whole while its member leads.
 #[must_use]
@@ -173,7 +173,7 @@ pub fn is_whole(reports: &[ServerReport]) -> bool {
         .iter()
         .map(|report| report.status.as_ref().ok())
         .collect();
-    let Some([first, others @ ..]) = servers.as_deref() else {
+    let Some(all @ [first, others @ ..]) = servers.as_deref() else {
         return false;
     };
     // A server of a pair has a view, and a member of a cluster has a term.
@@ -193,6 +193,7 @@ pub fn is_whole(reports: &[ServerReport]) -> bool {
         && stands(first) != (None, None)
         && others.iter().all(is_one)
         && servers.iter().flatten().all(|server| server.in_sync)
+        && all.iter().all(|it| it.outgrown_option(all).is_none())
         && links.all(|peer| peer.is_reachable)
         && count([RoleName::Primary, RoleName::Leader]) == 1
         && count([RoleName::Backup, RoleName::Follower]) == others.len()

@@ -121,6 +121,9 @@ fn is_ready(status: &ServerStatus) -> bool {
 }
 
 fn state(status: &ServerStatus) -> String {
+    if let Some(progress) = status.sync.filter(|_| !status.stopping) {
+        return format!("{}, and {progress}", status.role);
+    }
     let note = if status.stopping {
         ", stopping"
     } else if status.cut_off {

@@ -3,7 +3,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::*;
-use lockservice::clerk::{AccessStatus, DifferentLimits, Obstacle, StateLimits};
+use lockservice::clerk::{AccessStatus, DifferentLimits, LimitUsage, Obstacle, StateLimits};
 use lockservice::transport::Addr;
 use lockservice::types::{ClusterId, Digest, OpNumber, ServerId, View};
 
@@ -369,6 +369,86 @@ fn problems(reports: &[ServerReport]) -> Vec<String> {
     let verdict = sentences.pop().expect("a verdict");
     assert!(verdict.contains("NOT whole"), "{verdict}");
     sentences
+}
+
+/// A cluster of three with a state of 800 bytes, 8 locks and 8 sessions, and these limits on them.
+fn limited(limits: [(Option<u64>, u64, u64); 3]) -> Vec<ServerReport> {
+    let mut reports = cluster(3, &[]);
+    for (report, (memory, locks, clients)) in reports.iter_mut().zip(limits) {
+        let status = report.status.as_mut().expect("it has replied");
+        status.state_bytes = 800;
+        status.state_limit = memory;
+        let usage = status.usage.insert(LimitUsage::default());
+        (usage.locks, usage.clients) = (8, 8);
+        status.limits = Some(StateLimits {
+            clients,
+            locks,
+            memory,
+        });
+    }
+    reports
+}
+
+#[test]
+fn a_member_that_is_too_small_for_the_state_is_named() {
+    let large = (None, 100, 100);
+    let cases = [
+        ((Some(799), 100, 100), "--max-memory"),
+        ((None, 7, 100), "--max-locks"),
+        ((None, 100, 7), "--max-clients"),
+    ];
+    for (small, option) in cases {
+        for (limits, name) in [([small, large, large], "A"), ([large, large, small], "C")] {
+            let status = ClusterStatus::new(&limited(limits));
+            let reason = status.reason.as_ref().expect("it is not whole");
+            let told = format!("{name} is too small for the state");
+            assert!(
+                reason.contains(&told) && reason.contains(option),
+                "{reason}"
+            );
+            assert_eq!(status.table(None).matches("is too small").count(), 1);
+        }
+    }
+    assert!(!is_whole(&limited([(Some(690), 100, 100); 3])));
+}
+
+#[test]
+fn a_cluster_that_is_only_full_or_has_different_limits_is_whole() {
+    let full = ClusterStatus::new(&limited([(Some(700), 7, 7); 3]));
+    assert!(full.is_whole() && full.different_limits.is_none());
+
+    let large = (None, 100, 100);
+    let status = ClusterStatus::new(&limited([large, large, (Some(800), 8, 100)]));
+    assert!(status.is_whole());
+    let told = "--max-locks is 100 at A and 8 at C, --max-memory is none at A and 800B at C";
+    assert_eq!(status.different_limits.as_deref(), Some(told));
+    assert!(status.table(None).contains("those of the leader apply"));
+}
+
+#[test]
+fn a_server_that_receives_the_state_shows_how_much_it_has() {
+    let status = ClusterStatus::new(&pair(|primary, backup| {
+        primary.role = RoleName::Standalone;
+        primary.sync = Some(SyncProgress::Sending { percent: 40 });
+        *backup = ServerStatus::starting(ServerId::B);
+        backup.sync = Some(SyncProgress::Receiving { locks: 1_234 });
+    }));
+    let table = status.table(None);
+    let cell = |row| {
+        table
+            .lines()
+            .find(|it| it.starts_with(row))?
+            .split(' ')
+            .next_back()
+    };
+    assert_eq!(
+        [cell("role"), cell("locks")],
+        [Some("syncing"), Some("1234")]
+    );
+    let json: Value = serde_json::from_str(&status.json().expect("it encodes")).expect("JSON");
+    assert_eq!(json["servers"][0]["sync_sent_percent"], 40);
+    assert_eq!(json["servers"][1]["sync_received_locks"], 1_234);
+    assert_eq!(json["servers"][1]["role"], "starting");
 }
 
 #[test]

@@ -134,7 +134,9 @@ export const showServers = (status = { servers: [] }) => {
     const left = it.certificate_seconds;
     const days = left === 0 ? "not valid" : left && `${span(left)} left`;
     const view = it.view == null ? it.member?.term : `${it.view}${it.view_primary}`;
-    const role = it.member?.state ?? it.role + (it.alone ? " (alone)" : "");
+    const role = it.sync_received_locks == null
+      ? it.member?.state ?? it.role + (it.alone ? " (alone)" : "")
+      : "syncing";
     const isInSync = it.member?.up_to_date ?? it.in_sync;
     // After a restart, a member has only the state of its snapshot until it has a leader.
     const isOld = role === "no leader" && (it.member.applied ?? -1) < (it.member.last ?? -1);
