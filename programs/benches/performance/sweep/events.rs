@@ -1,4 +1,6 @@
 //! Causes each event at servers that are near a default limit, beside a holder and a caller.
+//!
+//! The servers may be distant from each other, and their clients are always close to the leader.
 
 use std::ffi::OsStr;
 use std::process::Stdio;
@@ -9,6 +11,7 @@ use lockservice::clerk::ServerStatus;
 use lockservice::inspect::LockMode::{Exclusive, Shared};
 use lockservice::internals::config::Limits;
 use serde_json::json;
+use tokio::time::timeout;
 
 use super::Run;
 use super::crowd::Crowd;
@@ -45,6 +48,10 @@ const RECORD_WEIGHT: usize = 3;
 
 const LONGEST_NAME: usize = 1_024;
 
+/// For how long `lockc` imports or lists at distant servers. It could take hours there, with the
+/// same steps throughout.
+const DISTANT_BULK_TIME: Duration = Duration::from_secs(5);
+
 pub(super) async fn sweep(run: &mut Run<'_>) {
     let selected = match &run.options.state[..] {
         [] => <FullState as clap::ValueEnum>::value_variants(),
@@ -60,12 +67,18 @@ pub(super) async fn sweep(run: &mut Run<'_>) {
         largest: run.common.scale(LARGEST_SESSION, 40),
         lease: Duration::from_secs(run.common.scale(12, 2)),
     };
-    for &state in selected {
-        let deployment = run.deploy().await;
+    let options = run.options;
+    let round_trips = options.round_trip.iter();
+    let scenes = round_trips.flat_map(|time| selected.iter().map(move |state| (*time, *state)));
+    for (round_trip, state) in scenes {
+        let mut plan = run.plan();
+        plan.has_proxies = !round_trip.is_zero();
+        let deployment = plan.start().await;
         let mut scene = Scene {
             run,
             deployment,
             sizes,
+            round_trip,
             subject: String::new(),
         };
         match state {
@@ -92,6 +105,7 @@ struct Scene<'a, 'b> {
     run: &'a mut Run<'b>,
     deployment: Deployment,
     sizes: Sizes,
+    round_trip: Duration,
     subject: String,
 }
 
@@ -103,7 +117,7 @@ impl Scene<'_, '_> {
         let each = total / (SESSIONS + 1);
         let jobs = self.crowd(SESSIONS).await;
         let grow = async |it: &mut _| jobs.record(it, each).await;
-        self.measure("growth", 0, grow).await;
+        self.grow(grow).await;
         jobs.close(&self.deployment).await;
         // An import takes a session for each record, so it adds only the last of them.
         let count = total - SESSIONS * each;
@@ -118,8 +132,7 @@ impl Scene<'_, '_> {
         let export = format!(r#"{{"exported_at":{now},"records":[{records}]}}"#);
         std::fs::write(&file, export).expect("room for the export");
         let arguments = ["jobs".as_ref(), "import".as_ref(), file.as_os_str()];
-        let import = async |it: &mut _| lockc(it, arguments).await;
-        self.measure("import", 0, import).await;
+        self.measure_bulk("import", arguments).await;
         self.list_and_change_leaders().await;
     }
 
@@ -135,7 +148,7 @@ impl Scene<'_, '_> {
                 crowd.acquire(it, largest, Exclusive, name).await;
             }
         };
-        self.measure("growth", 0, grow).await;
+        self.grow(grow).await;
         self.list_and_change_leaders().await;
         let close = async |it: &mut _| closing.close(it).await;
         self.measure("close", 0, close).await;
@@ -149,7 +162,7 @@ impl Scene<'_, '_> {
         let readers = self.crowd(self.sizes.sessions).await;
         let name = |_, _| LOCK.to_owned();
         let grow = async |it: &mut _| readers.acquire(it, 1, Shared, name).await;
-        self.measure("growth", 0, grow).await;
+        self.grow(grow).await;
         self.list_and_change_leaders().await;
         let grant_all = async |_: &mut _| {
             let broken = writer.break_lock(LOCK, guard.token(), "sweep").await;
@@ -172,7 +185,7 @@ impl Scene<'_, '_> {
                 crowd.acquire(it, largest, Exclusive, name).await;
             }
         };
-        self.measure("growth", 0, grow).await;
+        self.grow(grow).await;
         self.list_and_change_leaders().await;
         let close = async |it: &mut _| holder.close(it).await;
         self.measure("close", 0, close).await;
@@ -186,8 +199,33 @@ impl Scene<'_, '_> {
         let dying = self.crowd(SESSIONS).await;
         let name = |session, call| format!("{:0LONGEST_NAME$}", session * largest + call);
         let grow = async |it: &mut _| dying.acquire(it, largest, Exclusive, name).await;
-        self.measure("growth", 0, grow).await;
+        self.grow(grow).await;
         self.expire(dying).await;
+    }
+
+    /// Fills the servers, and then moves them apart. Each session waits for a round trip between
+    /// its batches, so distant servers would take hours to fill.
+    async fn grow(&mut self, fill: impl AsyncFnOnce(&mut Deployment)) {
+        if self.round_trip.is_zero() {
+            return self.measure("growth", 0, fill).await;
+        }
+        fill(&mut self.deployment).await;
+        for proxy in &self.deployment.proxies {
+            proxy.set_round_trip(self.round_trip);
+        }
+    }
+
+    /// Measures a command of `lockc` that reads or writes many entries.
+    async fn measure_bulk(&mut self, name: &str, arguments: impl IntoIterator<Item: AsRef<OsStr>>) {
+        let is_distant = !self.round_trip.is_zero();
+        let command = async |it: &mut _| {
+            if is_distant {
+                let _ = timeout(DISTANT_BULK_TIME, lockc(it, arguments)).await;
+            } else {
+                lockc(it, arguments).await;
+            }
+        };
+        self.measure(name, 0, command).await;
     }
 
     async fn crowd(&self, sessions: usize) -> Crowd {
@@ -208,11 +246,12 @@ impl Scene<'_, '_> {
     }
 
     async fn list_and_change_leaders(&mut self) {
-        self.measure("listing", 0, async |it| lockc(it, ["ls"]).await)
-            .await;
+        self.measure_bulk("listing", ["ls"]).await;
         let is_cluster = self.run.engine == Engine::Cluster;
         if is_cluster {
-            let next = self.deployment.leader_first().await.addresses()[1].to_string();
+            let (leader, _) = self.deployment.leader().await;
+            let advertised = &self.deployment.addresses;
+            let next = advertised[(leader + 1) % advertised.len()].clone();
             let transfer = async |it: &mut _| lockc(it, ["members", "transfer", &next]).await;
             self.measure("transfer", 1, transfer).await;
         }
@@ -254,7 +293,7 @@ impl Scene<'_, '_> {
         let terms = term(&after).abs_diff(term(&before));
         let deposed = (terms > expected).then(|| format!("{terms} new terms or views"));
         self.run.report(
-            &format!("{}, {name}", self.subject),
+            &format!("{}, {:?} apart, {name}", self.subject, self.round_trip),
             &format!("{took:.2?}; slowest call {slowest:.0?}, longest stall {stall:.0?}"),
             [lost, deposed, stalls::flag(stall)].into_iter().flatten(),
         );
@@ -271,7 +310,7 @@ fn term(leader: &ServerStatus) -> u64 {
 async fn lockc(deployment: &Deployment, arguments: impl IntoIterator<Item: AsRef<OsStr>>) {
     let servers = deployment.leader_first().await;
     let mut lockc = tokio::process::Command::from(deployment.lockc(&servers));
-    lockc.arg("--timeout=2m").args(arguments);
+    lockc.arg("--timeout=2m").args(arguments).kill_on_drop(true);
     let status = lockc.stdout(Stdio::null()).status().await;
     assert!(status.expect("lockc runs").success());
 }

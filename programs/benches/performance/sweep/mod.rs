@@ -16,6 +16,7 @@ mod sizes;
 mod stalls;
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use self::client::Interface;
 use self::features::Feature;
@@ -43,6 +44,14 @@ pub(crate) struct Options {
     /// The states of `events` [default: all]
     #[arg(long, value_delimiter = ',')]
     state: Vec<events::FullState>,
+    /// The round trips between the servers in `events`
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "0s,20ms,100ms",
+        value_parser = humantime::parse_duration
+    )]
+    round_trip: Vec<Duration>,
     /// An interpreter that has the Python package
     #[arg(long, value_name = "FILE", default_value = "python3")]
     python: PathBuf,
@@ -70,10 +79,14 @@ struct Run<'a> {
 
 impl Run<'_> {
     async fn deploy(&self) -> Deployment {
+        self.plan().start().await
+    }
+
+    fn plan(&self) -> Plan {
         let mut plan = Plan::new(self.engine);
         plan.programs = self.options.programs.clone().unwrap_or(plan.programs);
         plan.has_http = true;
-        plan.start().await
+        plan
     }
 
     /// Prints a figure, and notes each of its `flags`.
