@@ -103,12 +103,19 @@ pub const MAX_NOTIFICATIONS: usize = 64;
 pub const MAX_HOLDINGS: usize = 512;
 
 /// The maximum number of commands in a batch. 1,024: the backup needs about a millisecond, so a
-/// heartbeat or a probe never waits long. A server that is synced joins when the remaining commands
+/// heartbeat or a probe never waits long. A server that is synced joins when the unsent commands
 /// fit into one batch.
 pub const MAX_BATCH_COMMANDS: usize = 1_024;
 
+/// The maximum number of frames with a payload that a primary has in flight.
+///
+/// Too low: a distant pair is slow to sync. Too high: a renewal waits behind them on a slow link,
+/// and a receiver of 0.17.0 may reorder them. 16: 7 MiB a second at a round trip of 100 ms.
+#[cfg(feature = "server")]
+pub(crate) const MAX_PAYLOADS_IN_FLIGHT: usize = 16;
+
 /// The maximum number of unacknowledged commands, some 20 MiB. Above it, a primary refuses calls,
-/// because its backup does not answer, and breaks off a sync, because the receiver is too slow.
+/// because its backup does not answer. During a sync, it slows clients down well before that.
 pub const MAX_UNACKED_COMMANDS: usize = 256 * 1024;
 
 /// The longest time that a request waits at a server, whatever its deadline. An hour: no caller

@@ -61,11 +61,12 @@ pub struct Timing {
     /// or a `peer_timeout` or two if the peer hangs.
     pub stop_timeout: Duration,
     /// How long a server with hundreds of clients may take to move them to other servers, one by
-    /// one, before it stops. With more time, it moves them more slowly.
+    /// one, before it stops. With more time, it moves them more slowly. A pair's server that is
+    /// syncing its peer first uses this time to complete the sync.
     ///
-    /// Too low: thousands of clients reconnect at once, and may lose their locks. Too high: a
-    /// service manager kills the server. Default zero, so that a stop takes at most
-    /// [`Self::stop_timeout`]; the default of `lockd` is 4 s.
+    /// Too low: thousands of clients reconnect at once, and may lose their locks, or a large state
+    /// is lost. Too high: a service manager kills the server. Default zero, so that a stop takes at
+    /// most [`Self::stop_timeout`]; the default of `lockd` is 4 s.
     pub drain_timeout: Duration,
     /// How long the thread polls for the next message before it parks. Default zero: not at all.
     ///

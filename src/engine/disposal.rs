@@ -1,19 +1,19 @@
-//! Frees a state that a server has given up.
+//! Frees a state that a server has given up, and other [`Garbage`].
 //!
 //! That takes seconds for millions of locks. A driver that did it would answer nobody meanwhile,
 //! not even the probe by which its peer learns of a handover.
 
 use std::thread;
 
-use crate::machine::Machine;
+use super::garbage::Garbage;
 
 /// A smaller state is freed at once. 64 MiB: that takes some tens of milliseconds.
 const LARGE_BYTES: u64 = 64 << 20;
 
-/// Drops `machine` and then calls `done`, on a thread of its own if the state is large. Nothing
-/// joins that thread, so it delays no exit either.
-pub(super) fn dispose(machine: Machine, done: impl FnOnce() + Send + 'static) {
-    free(machine.footprint(), machine, done);
+/// Drops `garbage` and then calls `done`, on a thread of its own if it is large. Nothing joins that
+/// thread, so it delays no exit either.
+pub(super) fn dispose(garbage: Garbage, done: impl FnOnce() + Send + 'static) {
+    free(garbage.bytes(), garbage, done);
 }
 
 fn free(bytes: u64, state: impl Send + 'static, done: impl FnOnce() + Send + 'static) {

@@ -12,6 +12,7 @@
 //!
 //! No step may take long, because a slow leader is taken for dead, and its successor repeats the
 //! step. So expiries, the ends of large sessions and a new leader's retention timers come in steps.
+//! Its own commands must not fill the way to its peers either: see `upkeep.rs`.
 //!
 //! The leader's state is not replicated. A new leader counts every session as renewed, and resumes
 //! each retention from its last replicated time. So a failover never ends a lease or a retention
@@ -35,11 +36,13 @@ mod quotas;
 mod reads;
 mod record_reserve;
 mod reported;
+mod retention_timer;
 mod retentions;
 mod session_ends;
 mod sessions;
 #[cfg(test)]
 mod tests;
+mod upkeep;
 mod watches;
 
 use std::time::Duration;
@@ -57,13 +60,16 @@ use self::polls::Polls;
 pub use self::quotas::{QuotaTable, Usage};
 pub(crate) use self::reads::poll_answer;
 use self::reported::ReportedGrants;
-use self::retentions::Retentions;
-pub(crate) use self::retentions::grant;
+pub(crate) use self::retentions::{Retentions, grant};
 use self::session_ends::SessionEnds;
 use self::sessions::current_lease;
 #[cfg(test)]
 pub(crate) use self::tests::Moments;
+#[cfg(test)]
+pub(crate) use self::upkeep::MAX_UPKEEP_COMMANDS;
+pub(crate) use self::upkeep::UpkeepRoom;
 use self::watches::{Hold, Watches};
+use super::garbage::Garbage;
 use super::{Now, Via};
 use crate::config::Limits;
 use crate::machine::{Command, Machine, Outcome};
@@ -242,14 +248,13 @@ impl<T> Leader<T> {
         }
     }
 
-    /// Returns the commands for all that has expired by now: they replicate or end retentions, and
-    /// close the sessions of silent clients.
-    pub(crate) fn expired(&mut self, now: Now, machine: &Machine) -> Expired {
+    /// Returns the commands for all that has expired by now: they close the sessions of silent
+    /// clients, and then replicate or end as many retentions as have `room`.
+    pub(crate) fn expired(&mut self, now: Now, machine: &Machine, room: UpkeepRoom) -> Expired {
         self.leases.assert_invariants();
         self.retentions.assert_invariants();
         self.polls.assert_invariants();
-        let mut commands = self.retentions.take_due(now, machine);
-        commands.extend(self.session_ends.take_due(now, machine));
+        let mut commands = self.session_ends.take_due(now, machine);
         let mut silent = self.last_seen.take_silent(now);
         silent.extend(self.leases.take_expired(now, |_| 1));
         commands.extend(silent.into_iter().filter_map(|session| {
@@ -263,6 +268,8 @@ impl<T> Leader<T> {
             commands.extend(self.acknowledge_broken(machine, session));
         }
         commands.extend(self.release_abandoned(now, machine));
+        let room = room.after(commands.len());
+        commands.extend(self.retentions.take_due(now, machine, room));
         let mut expiries = Expiries::default();
         for command in &commands {
             expiries.note(machine, command);
@@ -354,6 +361,11 @@ impl<T> Leader<T> {
         self.watches.pop_due(now, machine)
     }
 
+    /// Gives up the timers of all retentions, because this server no longer leads.
+    pub(crate) fn take_timers(&mut self) -> Garbage {
+        Garbage::Timers(std::mem::take(&mut self.retentions))
+    }
+
     /// Removes all polls and watches, because this server no longer leads.
     pub(crate) fn into_polls(self) -> impl Iterator<Item = PendingRequest<T>> {
         let polls = self.polls.into_all().map(Poll::into_request);
@@ -394,19 +406,19 @@ impl<T> Leader<T> {
 
     /// When [`Self::expired`] may return something. Read all renewals that have arrived before
     /// then.
-    pub(crate) fn next_expiry(&self) -> Now {
+    pub(crate) fn next_expiry(&self, room: UpkeepRoom) -> Now {
         let sweep = self.last_seen.next_sweep();
         let broken = self.unacknowledged.map(|(since, _)| since);
         let leases = self.leases.next_due();
         let waits = self.waits.next_due();
         let ends = self.session_ends.next_due();
-        let due = [leases, waits, ends, self.retentions.next_due(), broken];
+        let due = [leases, waits, ends, self.retentions.next_due(room), broken];
         due.into_iter().flatten().fold(sweep, Now::min)
     }
 
     /// When the leader must be called next, if nothing happens earlier.
-    pub(crate) fn next_wake(&self) -> Now {
-        let expiry = self.next_expiry();
+    pub(crate) fn next_wake(&self, room: UpkeepRoom) -> Now {
+        let expiry = self.next_expiry(room);
         self.next_hold_end().map_or(expiry, |end| end.min(expiry))
     }
 

@@ -101,6 +101,10 @@ pub(super) enum FromClient {
     /// The access policy has other quotas.
     Quotas(QuotaTable),
     Usage(UsageQuery),
+    /// The server is about to stop. `done` is dropped when it need not wait for a sync.
+    AwaitSync {
+        done: oneshot::Sender<()>,
+    },
     /// The server is asked to stop. Answered when it has handed over.
     End {
         handed_over: oneshot::Sender<()>,
@@ -220,6 +224,17 @@ impl Requests {
         let query = UsageQuery { identities, to };
         let _ = self.driver.send(FromClient::Usage(query)).await;
         usage.await.unwrap_or_default()
+    }
+
+    /// Waits while this server has the only copy of the state, and its peer may have one soon.
+    pub(super) async fn await_sync(&self) {
+        let (done, waited) = oneshot::channel();
+        let _ = self
+            .driver
+            .send(FromClient::AwaitSync { done })
+            .boxed()
+            .await;
+        let _ = waited.await;
     }
 
     /// Asks the driver to hand over, and waits until it has done so or is gone.

@@ -207,6 +207,11 @@ impl Command {
         }
     }
 
+    /// Whether a leader proposes it because a timer is due.
+    pub(crate) const fn is_upkeep(&self) -> bool {
+        matches!(self, Self::Expire { .. } | Self::Elapse { .. })
+    }
+
     /// An upper bound of its size on the wire, in bytes, that is cheap to compute.
     #[must_use]
     pub(crate) fn max_encoded_bytes(&self) -> usize {

@@ -44,6 +44,9 @@ pub struct Snapshot {
     required_version: Option<u16>,
     /// The index of the next chunk; `None` after the last.
     next: Option<u32>,
+    /// The number of entries of all chunks, and of those that are not cut yet.
+    entries: u64,
+    entries_left: u64,
 }
 
 /// The fields that are equal in all chunks of a snapshot.
@@ -107,6 +110,8 @@ impl Snapshot {
     pub const MIN_CHUNK_BYTES: usize = 3 * 1024;
 
     pub(super) fn new(machine: &Machine) -> Self {
+        let of_locks = machine.unowned_locks() + machine.queue_entries();
+        let entries = of_locks + machine.clients() + machine.retained();
         Self {
             header: Header {
                 cluster: machine.cluster,
@@ -122,6 +127,8 @@ impl Snapshot {
             values: machine.values.clone(),
             required_version: machine.required_version,
             next: Some(0),
+            entries,
+            entries_left: entries,
         }
     }
 
@@ -129,6 +136,20 @@ impl Snapshot {
     #[must_use]
     pub const fn op(&self) -> OpNumber {
         self.header.op
+    }
+
+    /// The number of unowned locks, queue entries, sessions and retentions that are not cut yet.
+    #[must_use]
+    pub const fn entries_left(&self) -> u64 {
+        self.entries_left
+    }
+
+    /// The part of `whole` that corresponds to the entries that are cut.
+    #[must_use]
+    pub fn part_cut(&self, whole: u64) -> u64 {
+        let left = u128::from(whole) * u128::from(self.entries_left);
+        let left = left.div_ceil(u128::from(self.entries.max(1)));
+        whole - u64::try_from(left).unwrap_or(whole)
     }
 
     /// Returns the next chunk, and drops its entries from the snapshot; `None` after the last. Even
@@ -146,6 +167,8 @@ impl Snapshot {
         let retained = cut(&mut self.retained, &mut room, |_, lock| {
             lock.encoded_bytes() + 10
         });
+        let cut = locks.len() + entries.len() + sessions.len() + retained.len();
+        self.entries_left = self.entries_left.saturating_sub(cut as u64);
         let is_last = self.locks.peek().is_none()
             && self.sessions.peek().is_none()
             && self.retained.peek().is_none();
@@ -260,6 +283,18 @@ impl SnapshotReceiver {
         Self::default()
     }
 
+    /// The number of locks that have arrived.
+    #[must_use]
+    pub fn locks(&self) -> u64 {
+        self.machine.locks()
+    }
+
+    /// Gives the transfer up, and returns what has arrived. That is good only to be freed.
+    #[must_use]
+    pub fn into_partial(self) -> Machine {
+        self.machine
+    }
+
     /// Adds the next chunk. After the last one, returns the machine, and expects a new snapshot.
     ///
     /// # Errors
@@ -348,10 +383,9 @@ impl SnapshotReceiver {
         for token in std::mem::take(&mut self.early) {
             self.link(token).ok_or(SnapshotError::Malformed)?;
         }
-        let machine = std::mem::take(self).machine;
-        let found = machine.digest();
+        let found = self.machine.digest();
         if found == expected {
-            Ok(machine)
+            Ok(std::mem::take(self).machine)
         } else {
             Err(SnapshotError::Corrupt { expected, found })
         }

@@ -1,4 +1,7 @@
-//! Sheds the connections of clients gradually, before a server stops.
+//! Prepares a stop: completes the sync of a pair, and sheds the connections of clients gradually.
+//!
+//! Until its peer has the state, a pair's server has the only copy and is the only one that serves.
+//! So it stays ready during a sync, or a balancer would take it away from its holders.
 //!
 //! If thousands of connections closed at once, their clerks would all dial at once. The handshakes
 //! would queue for seconds, and no lease would be renewed meanwhile. A clerk that is shed early
@@ -29,13 +32,24 @@ const MAX_INTERVAL: Duration = Duration::from_secs(1);
 const LARGE_FLEET: u32 = 8_000;
 
 impl Shared {
-    /// Marks the server as stopping. Sheds the connections of clients, if there are many, and
-    /// another server can take them.
-    pub(super) async fn shed_clients(&self) {
+    /// Takes at most the drain timeout. Returns whether that has ended the wait for a sync.
+    pub(super) async fn drain(&self) -> bool {
+        let limit = self.timing.drain_timeout;
+        let begun = Instant::now();
+        // Only a pair is asked, because its driver never blocks.
+        let may_sync = self.me.is_some() && !limit.is_zero();
+        let has_missed_sync = may_sync && timeout(limit, self.engine.await_sync()).await.is_err();
+        self.shed_clients(limit.saturating_sub(begun.elapsed()))
+            .await;
+        has_missed_sync
+    }
+
+    /// Marks the server as stopping. Sheds the connections of clients within `limit`, if there are
+    /// many, and another server can take them.
+    async fn shed_clients(&self, limit: Duration) {
         self.drain.has_begun.store(true, Ordering::Relaxed);
         #[cfg(feature = "quorum")]
         self.engine.note_stopping();
-        let limit = self.timing.drain_timeout;
         let connections = self.clients.taken();
         if connections <= FEW || limit.is_zero() {
             return;

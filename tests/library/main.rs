@@ -9,6 +9,7 @@ mod balancer;
 mod blocking;
 mod debug;
 mod demand;
+mod distance;
 mod drain;
 mod fence;
 #[cfg(target_os = "linux")]

@@ -69,6 +69,7 @@ impl<T> Leader<T> {
     }
 }
 
+const ROOM: UpkeepRoom = UpkeepRoom::beside(0);
 const LEASE: Duration = Duration::from_secs(10);
 const TIME_TO_LIVE: Duration = Duration::from_mins(1);
 
@@ -186,7 +187,7 @@ impl Engine {
     }
 
     fn expire(&mut self, now: Now) -> Vec<Command> {
-        self.leader.expired(now, &self.machine).commands
+        self.leader.expired(now, &self.machine, ROOM).commands
     }
 
     /// Sends a poll, which must wait.
@@ -355,9 +356,12 @@ fn a_retention_runs_from_its_command_until_the_lock_is_broken() {
         retention: Retention::new(Duration::from_secs(4)).expect("less than a day"),
     };
     let retain = engine.propose(at(1), &retain);
-    assert!(engine.leader.next_expiry() > at(3), "nothing is timed yet");
+    assert!(
+        engine.leader.next_expiry(ROOM) > at(3),
+        "nothing is timed yet"
+    );
     engine.apply(at(2), &retain).expect("it is held");
-    assert_eq!(engine.leader.next_expiry(), at(3));
+    assert_eq!(engine.leader.next_expiry(ROOM), at(3));
     let broken = Request::Break {
         id: engine.call_id(session),
         name,

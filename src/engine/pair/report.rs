@@ -11,9 +11,12 @@ use crate::engine::episode::Episode;
 use crate::engine::pair::protocol::PeerState;
 use crate::engine::report::report_leader;
 use crate::metrics::Metrics;
-use crate::service::Obstacle;
+use crate::service::{Obstacle, SyncProgress};
 use crate::throttle::Throttle;
 use crate::types::ServerId;
+
+/// How often a sync logs its progress. 2 s: a short sync logs none, and the longest some dozens.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Logs for one server.
 #[derive(Debug)]
@@ -22,10 +25,10 @@ pub(super) struct Reporter {
     /// Since when the server has had no role.
     waits_since: Option<Instant>,
     waiting: Throttle,
-    /// The result of the last probe.
-    probed: Option<&'static str>,
-    /// Whether the last probe was refused, so that this server's own network works.
-    was_refused: bool,
+    /// When the sync in progress is logged next.
+    progress_due: Option<Instant>,
+    /// The result of the last probe; `None` if the peer was silent.
+    probed: Option<ProbeResult>,
     /// Exists while the server is a primary without a backup.
     alone: Option<Episode>,
     was_cut_off: bool,
@@ -38,8 +41,8 @@ impl Reporter {
             metrics,
             waits_since: None,
             waiting: Throttle::default(),
+            progress_due: None,
             probed: None,
-            was_refused: false,
             alone: None,
             was_cut_off: false,
             was_stranded: false,
@@ -100,17 +103,28 @@ impl Reporter {
 
     /// Notes the result of a probe; `None` if the peer was silent.
     pub(super) fn probed(&mut self, result: Option<&ProbeResult>) {
-        let (counted, told) = match result {
-            None => ("silent", "it does not answer"),
-            Some(ProbeResult::Refused) => ("refused", "nobody listens there"),
-            Some(ProbeResult::Broken) => ("broken", "the probe could not be sent"),
-            Some(ProbeResult::Obstructed(_) | ProbeResult::Answered(_)) => {
-                ("answered", "it has answered")
-            }
+        self.metrics.probes.add(match result {
+            None => "silent",
+            Some(ProbeResult::Refused) => "refused",
+            Some(ProbeResult::Broken) => "broken",
+            Some(ProbeResult::Obstructed(_) | ProbeResult::Answered(_)) => "answered",
+        });
+        self.probed = result.copied();
+    }
+
+    /// Logs how far a long sync is.
+    pub(super) fn tell_progress(&mut self, sync: Option<SyncProgress>) {
+        let Some(progress) = sync else {
+            self.progress_due = None;
+            return;
         };
-        self.metrics.probes.add(counted);
-        self.probed = Some(told);
-        self.was_refused = matches!(result, Some(ProbeResult::Refused));
+        // A server that receives the state does not wait for its peer.
+        self.waits_since = None;
+        let now = Instant::now();
+        if now >= *self.progress_due.get_or_insert(now + PROGRESS_INTERVAL) {
+            self.progress_due = Some(now + PROGRESS_INTERVAL);
+            tracing::info!("this server {progress}");
+        }
     }
 
     /// Logs, at most once a minute, that the server has no role yet and what it waits for.
@@ -142,8 +156,7 @@ impl Reporter {
                     "not serving: cannot pair with the `{other}` at {address}: {obstacle}"
                 );
             }
-            let last = self.probed.unwrap_or("it does not answer");
-            let advice = self.advice_on_waiting(peer);
+            let (last, advice) = self.advice_on_waiting(peer);
             tracing::info!(
                 "not serving yet: waiting for the other server, the `{other}` at {address}: \
                  {last}. {advice}"
@@ -151,17 +164,27 @@ impl Reporter {
         }
     }
 
-    /// What to do about a peer that cannot be reached. It may be serving, and `--alone` would then
-    /// cause a split brain.
-    fn advice_on_waiting(&self, peer: &Peer) -> &'static str {
-        if self.was_refused {
-            "Start that one, or if it runs, check the firewalls. Only if it is gone for good, \
-             start this one with --alone"
-        } else if peer.isolation_addresses.are_silent() {
+    /// What the last probe has found, and what to do. A peer that cannot be reached may be serving,
+    /// and `--alone` would then cause a split brain.
+    fn advice_on_waiting(&self, peer: &Peer) -> (&'static str, &'static str) {
+        let unreachable = if peer.isolation_addresses.are_silent() {
             "No isolation address has answered either: check this server's own network and DNS"
         } else {
             "If that one runs, check the network, DNS, and whether --peer-timeout is too short \
              for the distance. Only if it is gone for good, start this one with --alone"
+        };
+        match self.probed {
+            None => ("it does not answer", unreachable),
+            Some(ProbeResult::Broken) => ("the probe could not be sent", unreachable),
+            Some(ProbeResult::Refused) => (
+                "nobody listens there",
+                "Start that one, or if it runs, check the firewalls. Only if it is gone for good, \
+                 start this one with --alone",
+            ),
+            Some(ProbeResult::Obstructed(_) | ProbeResult::Answered(_)) => (
+                "it has answered",
+                "It must now connect to this server. If this lasts, check that it can",
+            ),
         }
     }
 }
@@ -225,7 +248,9 @@ const fn role_change(event: &Event) -> Option<&'static str> {
 /// keeps breaking.
 fn repeats(event: &Event) -> Option<String> {
     match event {
-        Event::Suspect { .. } | Event::Resumed | Event::SyncBroken => Some(event.to_string()),
+        Event::Suspect { .. } | Event::Resumed | Event::Receiving | Event::SyncBroken { .. } => {
+            Some(event.to_string())
+        }
         Event::SyncBegan { .. } => Some("syncing the peer".to_owned()),
         _ => None,
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use lockservice::internals::rpc::{Purpose, dial};
-use lockservice::testkit::{Proxy, wait_until};
+use lockservice::testkit::{Direction, Proxy, wait_until};
 use lockservice::{Clerk, Servers, SystemNetwork};
 use lockservice_test_support::testbed::Testbed;
 use rustix::process::Signal;
@@ -103,30 +103,56 @@ async fn assert_drain_is_visible(group: Group, leads: bool) {
     assert!(group.process_mut(server).wait(TIMEOUT).await.success());
 }
 
-#[tokio::test]
-#[ignore = "takes long: `.ci/run exhaustive` runs it"]
-async fn a_primary_that_stops_during_a_long_sync_warns_of_the_only_copy() {
+/// A pair with one lock, whose backup has restarted. Its sync has begun, and is held up.
+async fn syncing() -> (Testbed, Proxy) {
     let mut pair = Testbed::on_sockets(&["primary", "backup"]);
     let link = Proxy::start(pair.servers().addresses()[1].clone()).await;
     let link = link.expect("a proxy");
-    let patient = "--peer-timeout=20s";
+    let patient = "--peer-timeout=60s";
     let detour = format!("--peer-addr={}", link.addr());
     pair.serve(1, pair.lockd(1).args([patient])).await;
-    pair.serve(0, pair.lockd(0).args([patient, &detour])).await;
+    let primary = pair.lockd(0).args([patient, &detour, "--drain-timeout=3s"]);
+    pair.serve(0, primary).await;
     pair.wait_until_whole();
     pair.lockc(&["lock", "a"]).assert().success();
     pair.terminate(1).await;
 
-    let syncs = |pair: &Testbed| pair.log(0).matches("syncing the peer").count();
-    let earlier = syncs(&pair);
-    link.set_round_trip(Duration::from_secs(2));
+    link.set_round_trip(Duration::from_secs(1));
     pair.serve(1, pair.lockd(1).args([patient])).await;
-    wait_until("a sync begins", TIMEOUT, async || syncs(&pair) > earlier).await;
-    link.blackhole();
-    pair.terminate(0).await;
-    let warning = "stopped with the only copy of the state, as the peer is not in sync yet: locks \
-                   and records of jobs that end now: 1";
-    assert!(pair.log(0).contains(warning), "{}", pair.log(0));
+    pair.logs(1, "receiving the state from the peer").await;
+    link.hold(Direction::Requests);
+    (pair, link)
+}
+
+#[tokio::test]
+async fn both_servers_say_how_far_a_sync_is_and_a_stop_waits_for_it() {
+    let (mut pair, link) = syncing().await;
+    let sending = "is syncing its peer: 100 % of the state is sent";
+    let receiving = "is receiving the state from its peer";
+    pair.logs(0, sending).await;
+    pair.logs(1, receiving).await;
+    let output = pair.lockc(&["status"]).output().expect("it runs");
+    let table = String::from_utf8_lossy(&output.stdout);
+    for line in [format!("A {sending}"), format!("B {receiving}")] {
+        assert!(table.contains(&line), "{table}");
+    }
+
+    pair.signal(0, Signal::TERM);
+    pair.logs(0, "serving on until the peer has a copy").await;
+    link.set_round_trip(Duration::ZERO);
+    link.release(Direction::Requests);
+    assert!(pair.process_mut(0).wait(TIMEOUT).await.success());
+    pair.lockc(&["lock", "a"]).assert().code(1);
+}
+
+#[tokio::test]
+async fn a_primary_that_must_break_off_its_sync_exits_with_an_error() {
+    let (mut pair, _link) = syncing().await;
+    pair.signal(0, Signal::TERM);
+    assert_eq!(pair.process_mut(0).wait(TIMEOUT).await.code(), Some(70));
+    let error = "stopped with the only copy of the state, as the peer is not in sync yet: locks \
+                 and records of jobs that end now: 1";
+    assert!(pair.log(0).contains(error), "{}", pair.log(0));
 }
 
 #[tokio::test]

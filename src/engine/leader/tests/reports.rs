@@ -27,7 +27,7 @@ fn an_expiry_names_the_first_session_with_a_lock_and_escapes_its_text() {
     let holder = open_named(&mut engine, "report");
     let acquire = engine.acquire(holder);
     engine.run(at(0), &acquire).expect("it is free");
-    let expired = engine.leader.expired(at(10), &engine.machine);
+    let expired = engine.leader.expired(at(10), &engine.machine, ROOM);
     let event = expired.event.expect("an event");
     let expected = format!(
         "closed 3 sessions whose clients had gone silent, among them \"report\", session {holder} \

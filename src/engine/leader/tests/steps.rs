@@ -85,7 +85,7 @@ fn large_sessions_expire_one_after_another_and_delay_no_small_one() {
     assert_eq!(ended, [empty[0], empty[1], first, small]);
 
     let turn = at(10).after(20 * MILLISECOND);
-    assert_eq!(engine.leader.next_expiry(), turn);
+    assert_eq!(engine.leader.next_expiry(ROOM), turn);
     assert_eq!(engine.end_sessions(at(10).after(19 * MILLISECOND)), []);
     assert_eq!(engine.end_sessions(turn), [second]);
     assert_eq!(engine.machine.locks(), 0);
@@ -147,7 +147,7 @@ fn a_new_leader_starts_the_shortest_retentions_first_and_counts_all_from_its_sta
 
     engine.leader = Leader::new(&engine.machine, TIME_TO_LIVE, at(100));
     assert_eq!(engine.leader.retained_tokens().count(), TIMERS_IN_STEP);
-    assert_eq!(engine.leader.next_expiry(), at(100));
+    assert_eq!(engine.leader.next_expiry(ROOM), at(100));
     let left = |seconds| Some(Duration::from_secs(seconds));
     assert_eq!(engine.time_left(at(101), "longest"), left(999));
 
@@ -168,4 +168,25 @@ fn a_new_leader_starts_the_shortest_retentions_first_and_counts_all_from_its_sta
         2 * TIMERS_IN_STEP + 1
     );
     assert_eq!(engine.time_left(at(110), "longest"), left(990));
+}
+
+#[test]
+fn expiries_wait_for_no_room_and_take_it_from_retentions() {
+    let (mut engine, [session, _]) = Engine::new();
+    for name in ["a", "b"] {
+        engine.retain_named(session, name, 1);
+    }
+    let kinds = |room| {
+        let mut leader = engine.leader.clone();
+        let room = UpkeepRoom::beside(MAX_UPKEEP_COMMANDS - room);
+        let commands = leader.expired(at(10), &engine.machine, room).commands;
+        let kind = |it: &Command| match it {
+            Command::Expire { .. } => "expire",
+            Command::Elapse { .. } => "elapse",
+            other => panic!("{other:?}"),
+        };
+        commands.iter().map(kind).collect::<Vec<_>>()
+    };
+    assert_eq!(kinds(0), ["expire", "expire"]);
+    assert_eq!(kinds(3), ["expire", "expire", "elapse"]);
 }

@@ -394,7 +394,7 @@ fn idle_scopes_make_room_and_waiting_requests_are_limited_and_all_expire() {
     let Engine {
         leader, machine, ..
     } = &mut world.engine;
-    assert_eq!(leader.next_wake(), Now(HOLD));
+    assert_eq!(leader.next_wake(ROOM), Now(HOLD));
     assert_eq!(
         std::iter::from_fn(|| leader.pop_due_watch(Now(HOLD), machine)).count(),
         held

@@ -6,7 +6,8 @@
 
 #[cfg(test)]
 use super::tests::Names;
-use super::{Core, Effect, Event, InStream, Now, Role, StepDownReason, Suspicion};
+use super::{Core, Effect, Event, InStream, Now, Role, StepDownReason, Suspicion, SyncFailure};
+use crate::engine::garbage::Garbage;
 use crate::engine::pair::protocol::{Frame, FrameAnswer, StreamPurpose};
 use crate::machine::{Chunk, Command, Machine, SnapshotReceiver};
 use crate::types::{Digest, OpNumber, ServerId, View};
@@ -55,9 +56,31 @@ impl Starting {
         self.incoming.is_some()
     }
 
-    /// Drops a partial snapshot, and returns the stream that it came on.
-    pub(super) fn drop_transfer(&mut self) -> Option<InStream> {
-        self.incoming.take().map(|incoming| incoming.stream)
+    /// The stream on which a snapshot is arriving.
+    pub(super) fn stream(&self) -> Option<InStream> {
+        self.incoming.as_ref().map(|incoming| incoming.stream)
+    }
+
+    /// How many locks of that snapshot have arrived.
+    pub(super) fn received_locks(&self) -> Option<u64> {
+        Some(match &self.incoming.as_ref()?.transfer {
+            SnapshotTransfer::Chunks(receiver) => receiver.locks(),
+            SnapshotTransfer::Complete(machine) => machine.locks(),
+        })
+    }
+
+    /// Drops a partial snapshot, if there is one, and closes the stream that it came on.
+    pub(super) fn drop_transfer<T>(&mut self, cause: SyncFailure, effects: &mut Vec<Effect<T>>) {
+        let Some(incoming) = self.incoming.take() else {
+            return;
+        };
+        let machine = match incoming.transfer {
+            SnapshotTransfer::Chunks(receiver) => receiver.into_partial(),
+            SnapshotTransfer::Complete(machine) => machine,
+        };
+        effects.push(Effect::CloseInStream(incoming.stream));
+        effects.push(Effect::dispose(Garbage::State(machine)));
+        effects.push(Effect::Event(Event::SyncBroken { cause }));
     }
 
     #[cfg(test)]
@@ -204,7 +227,7 @@ impl<T> Core<T> {
                 if !self.minimum_stream.admit(stream) {
                     return FrameAnswer::Closed;
                 }
-                effects.extend(starting.drop_transfer().map(Effect::CloseInStream));
+                starting.drop_transfer(SyncFailure::Superseded, effects);
                 let backup = Backup {
                     view,
                     machine: Machine::new(base).of_cluster(cluster),
@@ -217,13 +240,14 @@ impl<T> Core<T> {
                 if !self.minimum_stream.admit(stream) {
                     return FrameAnswer::Closed;
                 }
-                effects.extend(starting.drop_transfer().map(Effect::CloseInStream));
+                starting.drop_transfer(SyncFailure::Superseded, effects);
                 starting.incoming = Some(IncomingSnapshot {
                     stream,
                     view,
                     transfer: SnapshotTransfer::Chunks(SnapshotReceiver::new()),
                 });
                 self.detector.restart(now);
+                effects.push(Effect::Event(Event::Receiving));
                 OpNumber(0)
             }
             (Role::Backup(backup), StreamPurpose::Resume) if backup.view == view => {
@@ -266,7 +290,7 @@ impl<T> Core<T> {
                 FrameAnswer::Ack { op }
             }
             Err(_) => {
-                self.drop_transfer(now, effects);
+                self.drop_transfer(now, SyncFailure::BadFrame, effects);
                 FrameAnswer::Closed
             }
         }
@@ -285,15 +309,17 @@ impl<T> Core<T> {
         }
     }
 
-    pub(super) fn drop_transfer(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
-        let Role::Starting(starting) = &mut self.role else {
-            return;
-        };
-        if let Some(stream) = starting.drop_transfer() {
-            effects.push(Effect::CloseInStream(stream));
-            effects.push(Effect::Event(Event::SyncBroken));
-            self.detector.restart(now);
+    /// Gives up the sync that this server is receiving, and looks for its peer again.
+    pub(super) fn drop_transfer(
+        &mut self,
+        now: Now,
+        cause: SyncFailure,
+        effects: &mut Vec<Effect<T>>,
+    ) {
+        if let Role::Starting(starting) = &mut self.role {
+            starting.drop_transfer(cause, effects);
         }
+        self.detector.restart(now);
         self.probe_if_due(now, effects);
     }
 
@@ -305,7 +331,7 @@ impl<T> Core<T> {
     ) {
         match &mut self.role {
             Role::Starting(starting) if starting.takes_from(stream) => {
-                self.drop_transfer(now, effects);
+                self.drop_transfer(now, SyncFailure::Closed, effects);
             }
             Role::Backup(backup) if backup.stream == Some(stream) => {
                 backup.stream = None;
@@ -326,9 +352,7 @@ enum Received {
 
 impl Starting {
     fn takes_from(&self, stream: InStream) -> bool {
-        self.incoming
-            .as_ref()
-            .is_some_and(|incoming| incoming.stream == stream)
+        self.stream() == Some(stream)
     }
 
     fn receive(&mut self, frame: Frame) -> Result<Received, FrameError> {

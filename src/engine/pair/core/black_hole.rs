@@ -12,11 +12,20 @@ use std::time::Duration;
 use super::Now;
 #[cfg(test)]
 use super::tests::Names;
-use crate::config::{MAX_PAYLOAD_BYTES, MIN_PAYLOAD_BYTES};
+use crate::config::{MAX_PAYLOAD_BYTES, MAX_PAYLOADS_IN_FLIGHT, MIN_PAYLOAD_BYTES};
 
 /// The first and the longest pause before larger frames are tried, in `peer_timeout`s.
 const FIRST_PAUSE: u32 = 8;
 const LONGEST_PAUSE: u32 = 512;
+
+/// How much a primary may send.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct FrameLimits {
+    /// The maximum payload of a frame. A single command may be larger.
+    pub(super) bytes: usize,
+    /// The maximum number of payloads in flight.
+    pub(super) in_flight: usize,
+}
 
 /// What the primary knows about the frame sizes that reach its peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,9 +56,15 @@ impl BlackHoleDetector {
         }
     }
 
-    /// The maximum payload of a frame, in bytes. A single command may be larger.
-    pub(super) const fn limit(&self) -> usize {
-        self.limit
+    /// After a loss, frames go one at a time, because several would share a large packet.
+    pub(super) const fn limits(&self) -> FrameLimits {
+        FrameLimits {
+            bytes: self.limit,
+            in_flight: match self.lost {
+                Some(_) => 1,
+                None => MAX_PAYLOADS_IN_FLIGHT,
+            },
+        }
     }
 
     /// Whether to dial streams with small segments.
@@ -152,23 +167,22 @@ mod tests {
     #[test]
     fn frames_are_small_from_a_lost_frame_until_one_of_its_size_is_acknowledged() {
         let mut detector = BlackHoleDetector::new();
-        assert_eq!(detector.limit(), MAX_PAYLOAD_BYTES);
+        assert_eq!(detector.limit, MAX_PAYLOAD_BYTES);
         assert!(lose(&mut detector, 4_000, 1));
-        assert_eq!(detector.limit(), MIN_PAYLOAD_BYTES);
+        assert_eq!(detector.limit, MIN_PAYLOAD_BYTES);
         assert!(detector.needs_small_segments());
         assert!(!detector.on_acked(1_000, at(8)));
-        assert_eq!(detector.limit(), MIN_PAYLOAD_BYTES, "the pause is not over");
+        assert_eq!(detector.limit, MIN_PAYLOAD_BYTES, "the pause is not over");
         assert!(!detector.on_acked(100, at(9)));
         assert_eq!(
-            detector.limit(),
-            MIN_PAYLOAD_BYTES,
+            detector.limit, MIN_PAYLOAD_BYTES,
             "small frames prove nothing"
         );
         assert!(!detector.on_acked(1_000, at(9)));
         assert!(!detector.on_acked(2_000, at(9)));
-        assert_eq!(detector.limit(), 4 * MIN_PAYLOAD_BYTES);
+        assert_eq!(detector.limit, 4 * MIN_PAYLOAD_BYTES);
         assert!(detector.on_acked(4_000, at(9)));
-        assert_eq!(detector.limit(), MAX_PAYLOAD_BYTES);
+        assert_eq!(detector.limit, MAX_PAYLOAD_BYTES);
     }
 
     #[test]
@@ -177,16 +191,16 @@ mod tests {
         assert!(lose(&mut detector, 4_000, 1));
         assert!(!lose(&mut detector, 2_000, 10));
         detector.on_acked(1_000, at(25));
-        assert_eq!(detector.limit(), MIN_PAYLOAD_BYTES);
+        assert_eq!(detector.limit, MIN_PAYLOAD_BYTES);
         detector.on_acked(1_000, at(26));
-        assert_eq!(detector.limit(), 2 * MIN_PAYLOAD_BYTES);
+        assert_eq!(detector.limit, 2 * MIN_PAYLOAD_BYTES);
         for _ in 0..10 {
             lose(&mut detector, 2_000, 30);
         }
         detector.on_acked(1_000, at(30 + 511));
-        assert_eq!(detector.limit(), MIN_PAYLOAD_BYTES);
+        assert_eq!(detector.limit, MIN_PAYLOAD_BYTES);
         detector.on_acked(1_000, at(30 + 512));
-        assert_eq!(detector.limit(), 2 * MIN_PAYLOAD_BYTES);
+        assert_eq!(detector.limit, 2 * MIN_PAYLOAD_BYTES);
     }
 
     #[test]

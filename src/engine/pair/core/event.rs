@@ -75,6 +75,32 @@ impl fmt::Display for StepDownReason {
     }
 }
 
+/// Why a sync was broken off.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum SyncFailure {
+    Closed,
+    Silent,
+    Unacknowledged,
+    Overflow,
+    BadFrame,
+    Superseded,
+    Stopping,
+}
+
+impl fmt::Display for SyncFailure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Closed => "its connection ended",
+            Self::Silent => "nothing came from the peer for a whole peer timeout",
+            Self::Unacknowledged => "a frame was not acknowledged for a whole peer timeout",
+            Self::Overflow => "more commands waited for it than fit into its queue",
+            Self::BadFrame => "a frame did not fit the state that had arrived",
+            Self::Superseded => "the peer has begun anew",
+            Self::Stopping => "this server is shutting down",
+        })
+    }
+}
+
 /// An event that an operator may want to know about.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) enum Event {
@@ -118,8 +144,10 @@ pub(crate) enum Event {
     BothRetired { locks: u64 },
     /// A standalone primary starts to send a snapshot to the peer.
     SyncBegan { op: OpNumber },
+    /// A starting server begins to receive a snapshot.
+    Receiving,
     /// The snapshot transfer failed. The primary will try again.
-    SyncBroken,
+    SyncBroken { cause: SyncFailure },
     /// The peer has nearly caught up, and becomes backup of a new view.
     BackupJoining { view: View },
     /// The pair is whole again.
@@ -286,7 +314,8 @@ impl fmt::Display for Event {
             ),
             Self::BothRetired { locks } => only_copy_dropped(f, "the peer stops too", *locks),
             Self::SyncBegan { op } => write!(f, "syncing the peer from op {op}"),
-            Self::SyncBroken => f.write_str("the sync of the peer was interrupted"),
+            Self::Receiving => f.write_str("the sync begins: receiving the state from the peer"),
+            Self::SyncBroken { cause } => write!(f, "the sync was broken off: {cause}"),
             Self::BackupJoining { view } => {
                 write!(
                     f,

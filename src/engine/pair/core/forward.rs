@@ -1,22 +1,21 @@
 //! Forwarding: the primary sends its commands to the backup, and processes the acknowledgements.
 //!
-//! [`Core::forward`] makes one frame of the queued commands, which the task in `../forwarder.rs`
+//! [`Core::forward`] makes frames of the queued commands, which the task in `../forwarder.rs`
 //! sends. `backup.rs` is the other end of the stream. [`Core::frame_answered`] releases the answers
 //! that the acknowledgement makes safe. Marks such as `[M7]` are the rules of
 //! `docs/internals/protocol.md`.
 //!
-//! A state transfer (*sync*) uses the same stream: first a snapshot, then the commands since, and
-//! last the join that makes the receiver a backup.
+//! A state transfer (`sync.rs`) uses the same stream.
 
-use super::pending_answers::PendingAnswers;
 use super::primary::ReplicationMode;
-use super::replication_queue::{Acked, ReplicationQueue};
-use super::{Core, Effect, Event, FailureCause, FrameNumber, Now, OutStream, Role, Suspicion};
-use crate::engine::pair::protocol::{Frame, FrameAnswer, PeerInfo, StreamPurpose};
+use super::replication_queue::Acked;
+use super::{
+    Core, Effect, Event, FailureCause, FrameNumber, Now, OutStream, Role, Suspicion, SyncFailure,
+};
+use crate::engine::pair::protocol::{Frame, FrameAnswer, StreamPurpose};
 
 impl<T> Core<T> {
-    /// Sends the next batch or snapshot chunk if the stream is free, and a heartbeat if that is
-    /// due.
+    /// Sends the batches or snapshot chunks that have room, and a heartbeat if that is due.
     pub(super) fn send_ready_frames(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
         self.forward(now, effects);
         // The peer may be ready to join, because the last chunk of its snapshot may just have been
@@ -35,24 +34,26 @@ impl<T> Core<T> {
         // A client's duplicate call adds no command, so no acknowledgement will come to release its
         // answer. That answer is safe now if the backup has acknowledged every op.
         let acked = queue.is_followed().then(|| queue.acked());
-        let heartbeat = queue.next_heartbeat(machine, interval, self.next_frame, now);
-        send(heartbeat, &mut self.next_frame, effects);
+        if let Some(heartbeat) = queue.next_heartbeat(machine, interval, self.next_frame, now) {
+            send(heartbeat, &mut self.next_frame, effects);
+        }
         if let Some(acked) = acked {
             primary.advance_commit(acked, None, effects);
         }
     }
 
-    /// Forwards the queued commands, or the next part of a state transfer, unless a payload is
-    /// already in flight.
+    /// Forwards the queued commands, or the next parts of a state transfer.
     fn forward(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
         let Role::Primary(primary) = &mut self.role else {
             return;
         };
         let read_waits = primary.waits_for_frame();
-        let max_bytes = primary.black_hole.limit();
-        if let Some((queue, machine)) = primary.queue_and_machine() {
-            let payload = queue.next_payload(machine, read_waits, max_bytes, self.next_frame, now);
-            send(payload, &mut self.next_frame, effects);
+        let limits = primary.black_hole.limits();
+        let Some((queue, machine)) = primary.queue_and_machine() else {
+            return;
+        };
+        while let Some(it) = queue.next_payload(machine, read_waits, limits, self.next_frame, now) {
+            send(it, &mut self.next_frame, effects);
         }
     }
 
@@ -164,7 +165,7 @@ impl<T> Core<T> {
             ReplicationMode::Standalone {
                 sync: Some(queue), ..
             } if queue.is_current(stream) => {
-                self.break_sync(now, effects);
+                self.break_sync(now, SyncFailure::Closed, effects);
             }
             ReplicationMode::Replicated { queue, .. } if queue.is_current(stream) => {
                 effects.extend(queue.close().map(Effect::CloseOutStream));
@@ -173,94 +174,13 @@ impl<T> Core<T> {
             ReplicationMode::Standalone { .. } | ReplicationMode::Replicated { .. } => {}
         }
     }
-
-    /// Starts the state transfer to the peer. The peer may have granted locks during a split brain,
-    /// so this server grants higher tokens from now on.
-    pub(super) fn sync(&mut self, now: Now, peer: &PeerInfo, effects: &mut Vec<Effect<T>>) {
-        let Role::Primary(primary) = &mut self.role else {
-            return;
-        };
-        let ReplicationMode::Standalone {
-            sync: sync @ None, ..
-        } = &mut primary.mode
-        else {
-            return;
-        };
-        primary.machine.give_tokens_above(peer.highest);
-        let op = primary.machine.op();
-        *sync = Some(ReplicationQueue::new(op));
-        primary.peer_highest = Some(peer.highest);
-        self.detector.end_probe();
-        if let Some(dropped) = peer.dropped
-            && self.peer_dropped.replace(dropped.view) != Some(dropped.view)
-        {
-            effects.push(Effect::Event(Event::PeerDropped { dropped }));
-        }
-        effects.push(Effect::Event(Event::SyncBegan { op }));
-        self.open_stream(now, StreamPurpose::Sync, effects);
-    }
-
-    /// Aborts the state transfer. A later probe starts it again.
-    pub(super) fn break_sync(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
-        let span = self.detector.loss_span(now);
-        let Role::Primary(primary) = &mut self.role else {
-            return;
-        };
-        let lost = primary.detect_lost_payload(now, span, self.settings.peer_timeout);
-        let ReplicationMode::Standalone { sync, .. } = &mut primary.mode else {
-            return;
-        };
-        let Some(mut queue) = sync.take() else {
-            return;
-        };
-        effects.extend(lost.map(Effect::Event));
-        effects.extend(queue.close().map(Effect::CloseOutStream));
-        effects.push(Effect::Event(Event::SyncBroken));
-        self.detector.back_off(now);
-    }
-
-    /// [M4] Makes the new view once the peer has nearly caught up, and returns whether it did. In
-    /// the same step the primary stops answering alone, because the peer may take over as soon as
-    /// it has the join.
-    fn consider_join(&mut self, now: Now, effects: &mut Vec<Effect<T>>) -> bool {
-        let Role::Primary(primary) = &mut self.role else {
-            return false;
-        };
-        let ReplicationMode::Standalone { sync, .. } = &mut primary.mode else {
-            return false;
-        };
-        if sync
-            .as_ref()
-            .is_some_and(|queue| queue.overflows(&self.settings.limits))
-        {
-            self.break_sync(now, effects);
-            return false;
-        }
-        let Some(mut queue) = sync.take_if(|queue| queue.has_nearly_caught_up()) else {
-            return false;
-        };
-        primary.view = primary.view.next(self.settings.me);
-        let view = primary.view;
-        queue.join(view, primary.machine.op());
-        primary.mode = ReplicationMode::Replicated {
-            queue,
-            waiting: PendingAnswers::new(),
-        };
-        primary.end_polls(self.next_frame, effects);
-        self.detector.restart(now);
-        self.solo = None;
-        self.peer_served = None;
-        effects.push(Effect::Event(Event::BackupJoining { view }));
-        true
-    }
 }
 
 fn send<T>(
-    frame: Option<(OutStream, Frame)>,
+    (stream, frame): (OutStream, Frame),
     next: &mut FrameNumber,
     effects: &mut Vec<Effect<T>>,
 ) {
-    let Some((stream, frame)) = frame else { return };
     effects.push(Effect::Send {
         stream,
         number: *next,

@@ -16,7 +16,11 @@ pub(super) struct ReplicationStream {
     pub(super) stage: Stage,
     /// The last op that was sent.
     pub(super) sent: OpNumber,
-    pub(super) payload: Option<InFlight>,
+    /// The frames with a payload that are not acknowledged, the oldest first.
+    pub(super) payloads: VecDeque<InFlight>,
+    /// Since when the oldest of them is awaited: since it was sent, or since the acknowledgement
+    /// before it. The time behind other frames on a slow link is no sign of a loss.
+    pub(super) awaited_since: Now,
     pub(super) heartbeat: Option<FrameNumber>,
     pub(super) last_sent: Now,
 }
@@ -25,14 +29,13 @@ pub(super) struct ReplicationStream {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct InFlight {
     pub(super) number: FrameNumber,
-    pub(super) sent: Now,
     pub(super) bytes: usize,
 }
 
 /// The progress of a stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// The first frame is not answered yet.
+    /// The first frame is not answered yet. No other frame is in flight.
     Opening { snapshot: Option<Snapshot> },
     /// A snapshot of the machine is being sent.
     Transferring(Snapshot),
@@ -40,12 +43,12 @@ pub(super) enum Stage {
     Following,
     /// Commands flow up to `op`; then the receiver joins as backup of `view`.
     Joining { view: View, op: OpNumber },
-    /// The join is sent but not answered yet.
+    /// The join is sent but not answered yet. No other payload is in flight.
     Joined,
 }
 
 impl ReplicationStream {
-    /// Notes that the payload in flight was acknowledged. Returns true if it was the join.
+    /// Notes that a payload was acknowledged. Returns true if it was the join.
     pub(super) fn advance(&mut self) -> bool {
         match &mut self.stage {
             Stage::Opening { snapshot } => {
@@ -62,12 +65,15 @@ impl ReplicationStream {
         }
     }
 
+    /// Returns the next chunk. The snapshot is complete only once the last one is acknowledged.
     pub(super) fn next_chunk(&mut self, limit: usize) -> Option<Frame> {
         let Stage::Transferring(snapshot) = &mut self.stage else {
             return None;
         };
         let Some(chunk) = snapshot.next_chunk(limit) else {
-            self.stage = Stage::Following;
+            if self.payloads.is_empty() {
+                self.stage = Stage::Following;
+            }
             return None;
         };
         Some(Frame::SnapshotChunk {
@@ -76,6 +82,7 @@ impl ReplicationStream {
         })
     }
 
+    /// Returns the next batch. Only a full one goes beside another payload.
     pub(super) fn next_batch(
         &mut self,
         queue: &VecDeque<Command>,
@@ -90,10 +97,12 @@ impl ReplicationStream {
         };
         let unsent = usize::try_from(self.sent.0 - acked.0).ok()?;
         let ready = usize::try_from(until.0 - acked.0).ok()?;
-        let commands = batch(queue.range(unsent..ready), limit);
-        if commands.is_empty() {
+        let length = batch_length(queue.range(unsent..ready), limit);
+        let is_full = unsent + length < ready;
+        if length == 0 || !is_full && !self.payloads.is_empty() {
             return None;
         }
+        let commands: Vec<_> = queue.range(unsent..unsent + length).cloned().collect();
         let first_op = self.sent.next();
         self.sent = OpNumber(self.sent.0 + commands.len() as u64);
         Some(Frame::Forward {
@@ -105,17 +114,21 @@ impl ReplicationStream {
         })
     }
 
+    /// Returns the join once all before it is acknowledged, so the next answer is the join's.
     pub(super) fn next_join(&mut self) -> Option<Frame> {
         let Stage::Joining { view, op } = self.stage else {
             return None;
         };
+        if !self.payloads.is_empty() {
+            return None;
+        }
         self.view = view;
         self.stage = Stage::Joined;
         Some(Frame::Join { view, op })
     }
 
     /// Returns an empty [`Frame::Forward`]. The frame starts after the last acknowledged op, so the
-    /// receiver sees no gap if it overtakes the batch in flight.
+    /// receiver sees no gap if it overtakes a batch in flight.
     pub(super) fn heartbeat(&self, acked: OpNumber, machine: &Machine) -> Frame {
         Frame::Forward {
             view: self.view,
@@ -126,8 +139,8 @@ impl ReplicationStream {
     }
 }
 
-/// Returns the longest prefix that fits into `limit` bytes, but at least one command.
-fn batch<'a>(commands: impl Iterator<Item = &'a Command>, limit: usize) -> Vec<Command> {
+/// The length of the longest prefix that fits into `limit` bytes, but at least one command.
+fn batch_length<'a>(commands: impl Iterator<Item = &'a Command>, limit: usize) -> usize {
     let mut bytes = 0;
     commands
         .take(MAX_BATCH_COMMANDS)
@@ -136,6 +149,5 @@ fn batch<'a>(commands: impl Iterator<Item = &'a Command>, limit: usize) -> Vec<C
             bytes += command.max_encoded_bytes();
             is_first || bytes <= limit
         })
-        .cloned()
-        .collect()
+        .count()
 }

@@ -151,7 +151,7 @@ fn both_servers_report_once_what_is_lost_when_a_partition_heals() {
         _ => false,
     };
     world.lose(PEER_TIMEOUT * 4, is_chunk);
-    let broke_off = |event: &Event| *event == Event::SyncBroken;
+    let broke_off = |event: &Event| matches!(event, Event::SyncBroken { .. });
     assert!(world.events(B).iter().any(broke_off));
     world.run(PEER_TIMEOUT * 10);
     world.assert_whole(B);

@@ -23,7 +23,7 @@ use crate::config::{Limits, MAX_BATCH_COMMANDS, MAX_UNACKED_COMMANDS, MIN_MEMORY
 use crate::engine::leader::LeaderEvent;
 use crate::engine::pair::core::{
     Effect, Event, FailureCause, InStream, Input, Now, OutStream, ProbeResult, RelayId, Suspicion,
-    Via,
+    SyncFailure, Via,
 };
 use crate::engine::pair::protocol::{Frame, FrameAnswer, StreamPurpose};
 use crate::engine::pair::protocol::{PeerInfo, PeerState};
@@ -64,6 +64,10 @@ fn has(effects: &[Effect<Caller>], wanted: &Event) -> bool {
     effects
         .iter()
         .any(|effect| matches!(effect, Effect::Event(event) if event == wanted))
+}
+
+const fn broken(cause: SyncFailure) -> Event {
+    Event::SyncBroken { cause }
 }
 
 fn suspects(world: &World, server: ServerId, prober: PeerState) -> bool {
@@ -131,12 +135,11 @@ fn receiving() -> (World, InStream) {
         _ => false,
     };
     world.run_to_rest_but(chunk);
-    let mut core = world.core(A).clone();
-    let Role::Starting(starting) = &mut core.role else {
+    let Role::Starting(starting) = &world.core(A).role else {
         panic!("A has a role");
     };
     let stream = starting
-        .drop_transfer()
+        .stream()
         .expect("a snapshot transfer is in progress");
     (world, stream)
 }
@@ -216,7 +219,7 @@ fn the_end_of_an_old_stream_changes_nothing() {
 fn a_partial_snapshot_is_dropped_when_its_stream_ends_or_is_silent() {
     let (mut world, stream) = receiving();
     let ended = effects_of(&world, A, Input::InStreamClosed { stream });
-    assert!(has(&ended, &Event::SyncBroken));
+    assert!(has(&ended, &broken(SyncFailure::Closed)));
     assert!(ended.contains(&Effect::CloseInStream(stream)));
     for server in [A, B] {
         assert!(world.core(server).next_timeout() <= Now(world.now + PEER_TIMEOUT));
@@ -225,7 +228,7 @@ fn a_partial_snapshot_is_dropped_when_its_stream_ends_or_is_silent() {
     world.run_but(PEER_TIMEOUT * 2, |_| true);
     for server in [A, B] {
         assert!(
-            world.events(server).contains(&Event::SyncBroken),
+            world.events(server).contains(&broken(SyncFailure::Silent)),
             "{server}"
         );
     }
@@ -271,7 +274,7 @@ fn only_heartbeats_may_come_between_the_chunks_of_a_snapshot() {
     ] {
         let effects = take(misfit);
         assert_eq!(answer_to(&effects), Some(FrameAnswer::Closed));
-        assert!(has(&effects, &Event::SyncBroken));
+        assert!(has(&effects, &broken(SyncFailure::BadFrame)));
     }
     let op = world.machine(B).op();
     let copied = take(Frame::SnapshotChunk { view, chunk });

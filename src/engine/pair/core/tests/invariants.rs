@@ -68,7 +68,7 @@ impl Summary {
 
 fn close_effect(core: &Core<Caller>) -> Option<Effect<Caller>> {
     match &core.role {
-        Role::Starting(starting) => starting.clone().drop_transfer().map(Effect::CloseInStream),
+        Role::Starting(starting) => starting.stream().map(Effect::CloseInStream),
         Role::Primary(primary) => primary.queue()?.stream().map(Effect::CloseOutStream),
         Role::Backup(backup) => backup.stream.map(Effect::CloseInStream),
         Role::Retired(_) => None,

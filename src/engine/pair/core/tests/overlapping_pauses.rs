@@ -3,7 +3,7 @@
 use super::unplugged::{NO, YES, is_probe};
 use super::world::{Client, Envelope, Message, PEER_TIMEOUT, World};
 use super::{A, B};
-use crate::engine::pair::core::Event;
+use crate::engine::pair::core::{Event, Input};
 use crate::engine::pair::protocol::Frame;
 use crate::service::{Refusal, RoleName};
 use crate::types::ServerId;
@@ -100,7 +100,7 @@ fn a_stranded_server_retires_at_once_and_interrupts_the_calls_that_wait() {
         world.end(first);
         assert_eq!(world.reply_to(waiting), Some(Err(Refusal::Interrupted)));
 
-        world.run(PEER_TIMEOUT * 5 / 4);
+        world.run(world.core(first).settings.restart_wait + PEER_TIMEOUT / 8);
         assert!(world.core_mut(first).has_handed_over());
         let is_warning = |it: &Event| matches!(it, Event::RetiredUnheard { .. });
         assert!(world.events(first).iter().any(is_warning));
@@ -192,4 +192,41 @@ fn m8_a_server_that_reads_its_join_after_a_pause_does_not_take_over() {
     world.run(PEER_TIMEOUT * 3);
     world.assert_whole(B);
     assert_eq!(world.answer(A, client.lock("y")), NO);
+}
+
+/// One server is paused, and the other restarts with `--alone` and serves. Whichever probe is
+/// answered first when the paused one wakes up, that one yields, and only that one.
+#[test]
+fn m8_a_paused_server_yields_to_a_peer_that_has_started_alone() {
+    let cases = [A, B].map(|paused| [0, 1, 2].map(|restarts| (paused, restarts)));
+    for ((paused, restarts), first) in cases
+        .as_flattened()
+        .iter()
+        .flat_map(|it| [(*it, A), (*it, B)])
+    {
+        let alone = paused.peer();
+        let mut world = World::new().whole();
+        // Each restart raises the view, and the second one returns the roles.
+        for server in [A, B].into_iter().take(restarts) {
+            world.halt(server);
+            world.start(server);
+            world.run(PEER_TIMEOUT);
+        }
+        world.stop(paused);
+        world.halt(alone);
+        world.start_with(alone, true);
+        world.run(PEER_TIMEOUT * 2);
+        let mut client = world.open_session(alone, 1);
+        assert_eq!(world.answer(alone, client.lock("x")), YES);
+        while !world.core(alone).detector.is_probing() {
+            world.run(PEER_TIMEOUT / 16);
+        }
+
+        world.wake(paused);
+        world.input(paused, Input::Wake);
+        world.run_to_rest_but(|it| is_probe(it) && it.from != first);
+        world.run(PEER_TIMEOUT * 4);
+        world.assert_whole(alone);
+        assert!(world.is_held(paused, "x"), "{paused}, {restarts}, {first}");
+    }
 }

@@ -2,7 +2,9 @@
 //! costs clients a few messages and no timeout.
 
 use std::assert_matches;
+use std::time::Duration;
 
+use super::window::syncing;
 use super::world::{Envelope, Message, PEER_TIMEOUT, World};
 use super::{A, B};
 use crate::engine::pair::core::{Event, FailureCause, Input, Now, ProbeResult};
@@ -200,30 +202,58 @@ fn a_primary_that_syncs_its_peer_stops_when_the_peer_has_joined() {
     assert!(world.is_held(B, "x") && has_handed_over(&world, A));
 }
 
-#[test]
-fn a_primary_whose_backup_hangs_stops_when_the_backup_counts_as_dead() {
+/// A pair in which `stopping` was asked to stop while its peer is stalled. If a call waits for the
+/// backup, a primary cannot retire, and continues alone.
+fn stopping_beside_stall(stopping: ServerId, has_call: bool) -> World {
     let mut world = World::new().whole();
     let mut client = world.open_session(A, 1);
-    world.stop(B);
-    world.run(PEER_TIMEOUT / 4);
-    let call = world.ask(A, client.lock("x"));
-    world.end(A);
-    world.run(PEER_TIMEOUT / 2);
-    assert!(!has_handed_over(&world, A) && world.reply_to(call).is_none());
-    world.run(PEER_TIMEOUT);
-    assert_eq!(world.reply_to(call), Some(Ok(Answer::Call(true))));
-    assert!(has_handed_over(&world, A));
+    assert_eq!(world.answer(A, client.lock("x")), Ok(Answer::Call(true)));
+    world.stop(stopping.peer());
+    if has_call {
+        world.ask(stopping, client.lock("y"));
+    }
+    world.end(stopping);
+    world
+}
+
+const STOPS: [(ServerId, bool); 3] = [(A, false), (A, true), (B, false)];
+
+#[test]
+fn a_server_that_stops_hands_over_to_a_peer_that_is_stalled_for_less_than_four_seconds() {
+    for (stopping, has_call) in STOPS {
+        let mut world = stopping_beside_stall(stopping, has_call);
+        world.run(Duration::from_millis(3_900));
+        assert!(!has_handed_over(&world, stopping), "{stopping}, {has_call}");
+        world.wake(stopping.peer());
+        world.run(PEER_TIMEOUT / 2);
+        assert!(has_handed_over(&world, stopping));
+        assert_eq!(world.role(stopping.peer()), RoleName::Standalone);
+        assert!(world.is_held(stopping.peer(), "x"));
+    }
 }
 
 #[test]
-fn a_backup_whose_primary_hangs_stops_within_a_peer_timeout() {
-    let mut world = World::new().whole();
-    world.stop(A);
-    world.end(B);
-    world.run(PEER_TIMEOUT / 2);
-    assert!(!has_handed_over(&world, B));
-    world.run(PEER_TIMEOUT);
-    assert!(has_handed_over(&world, B));
+fn a_server_that_stops_gives_up_four_seconds_after_it_has_retired_or_lost_its_peer() {
+    for (stopping, has_call) in STOPS {
+        let mut world = stopping_beside_stall(stopping, has_call);
+        let failover = PEER_TIMEOUT * 5 / 4 * has_call.into();
+        world.run(failover + Duration::from_secs(4));
+        assert!(has_handed_over(&world, stopping), "{stopping}, {has_call}");
+    }
+}
+
+#[test]
+fn a_primary_that_stops_repeats_a_sync_that_a_stall_has_broken() {
+    let (mut world, _) = syncing(World::new(), 2);
+    assert!(world.core(A).awaits_sync());
+    world.stop(B);
+    world.end(A);
+    world.run(PEER_TIMEOUT * 2);
+    assert!(world.status(A).sync.is_none() && world.core(A).awaits_sync());
+    world.wake(B);
+    world.run(PEER_TIMEOUT * 2);
+    assert!(has_handed_over(&world, A) && !world.core(A).awaits_sync());
+    assert_eq!(world.role(B), RoleName::Standalone);
 }
 
 /// The view from which the peer retired shows a paused server that nobody continued without it.
@@ -255,7 +285,7 @@ fn a_server_does_not_continue_from_a_lower_view_than_its_retired_peer() {
     let mut world = World::new().whole();
     let mut client = world.open_session(A, 1);
     world.stop(A);
-    world.run(PEER_TIMEOUT * 2);
+    world.run(PEER_TIMEOUT * 2 + world.core(B).settings.restart_wait);
     assert_eq!(world.answer(B, client.lock("x")), Ok(Answer::Call(true)));
     world.end(B);
     world.wake(A);

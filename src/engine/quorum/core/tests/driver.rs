@@ -39,6 +39,7 @@ fn a_member_without_its_state_neither_leads_nor_proposes_a_genesis() {
     let effects = &mut Vec::new();
     core.discard(effects);
     assert!(!core.is_leading());
+    effects.retain(|it| !matches!(it, Effect::Dispose(_)));
     let term = Term(7);
     core.step(Now::default(), Input::Elected { term }, effects)
         .expect("no fault");

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use super::world::{World, id};
 use super::{A, B, LEASE};
-use crate::engine::leader::LeaderEvent;
-use crate::engine::quorum::core::Input;
+use crate::engine::Now;
+use crate::engine::garbage::Garbage;
+use crate::engine::leader::{LeaderEvent, MAX_UPKEEP_COMMANDS};
+use crate::engine::quorum::core::{Effect, Input};
 use crate::engine::report::report_leader;
 use crate::metrics::Metrics;
 use crate::service::{Answer, Refusal, Request};
@@ -271,4 +273,56 @@ fn only_sessions_that_held_or_waited_count_as_lost() {
     }
     assert_eq!(metrics.sessions_expired.count(), 3);
     assert_eq!(metrics.sessions_lost.count(), 2);
+}
+
+/// A cluster that A leads, with two entries' worth of retentions and one more. All end in a second.
+fn retaining_many() -> World {
+    let mut world = World::begun_by(A);
+    let (session, first) = world.open_leased(A, LEASE);
+    for seq in (first..).step_by(2).take(2 * MAX_UPKEEP_COMMANDS + 1) {
+        world.acquire_as(A, session, seq, &seq.to_string());
+        let request = Request::Retain {
+            id: id(session, seq + 1),
+            acquired: Seq(seq),
+            retention: Retention::new(SECOND).expect("less than a day"),
+        };
+        world.request(A, request);
+        world.settle();
+    }
+    world
+}
+
+#[test]
+fn a_leader_has_one_entry_of_upkeep_uncommitted() {
+    let mut world = retaining_many();
+    world.pass(SECOND);
+    for left in [MAX_UPKEEP_COMMANDS + 1, 1, 0] {
+        world.pass(50 * INSTANT);
+        assert_eq!(world.uncommitted(), 1);
+        world.commit();
+        assert_eq!(world.core(A).machine().retained(), left as u64);
+    }
+}
+
+#[test]
+fn upkeep_that_was_rejected_takes_no_room() {
+    let mut world = retaining_many();
+    world.pass(SECOND);
+    world.reject_last(A);
+    world.pass(50 * INSTANT);
+    assert_eq!(world.uncommitted(), 1);
+}
+
+#[test]
+fn a_deposed_leader_leaves_its_timers_to_be_freed() {
+    let mut world = retaining_many();
+    let mut effects = Vec::new();
+    let stepped = world
+        .core(A)
+        .step(Now::default(), Input::Deposed, &mut effects);
+    assert_eq!(stepped, Ok(()));
+    let [Effect::Dispose(garbage)] = &effects[..] else {
+        panic!("{effects:?}");
+    };
+    assert_matches!(&**garbage, Garbage::Timers(it) if it.len() == 2 * MAX_UPKEEP_COMMANDS + 1);
 }

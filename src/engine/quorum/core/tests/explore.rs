@@ -319,6 +319,7 @@ impl State {
                     self.members[member].confirms.push_back((term, round));
                 }
                 Effect::Report(_) => {}
+                Effect::Dispose(_) => {}
                 Effect::ReportDivergence(leader) => panic!("{leader:?}"),
             }
         }

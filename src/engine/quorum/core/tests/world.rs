@@ -131,6 +131,7 @@ impl World {
                 }
                 Effect::Confirm { term, round } => self.members[member].asked.push((term, round)),
                 Effect::Report(event) => self.reports.push(event),
+                Effect::Dispose(_) => {}
                 Effect::ReportDivergence(leader) => panic!("{leader:?}"),
             }
         }
