@@ -263,3 +263,54 @@ const fn started_as(server: ServerId) -> &'static str {
         _ => "backup",
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Limits;
+    use crate::engine::pair::protocol::PeerInfo;
+    use crate::engine::pair::tests::{Log, config};
+    use crate::types::OpNumber;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// What a starting server logs in three seconds, after a probe with that result.
+    async fn logged(probed: Option<ProbeResult>, sync: Option<SyncProgress>) -> String {
+        let log = Log::keep();
+        let peer = Peer::new(&config(Arc::default()));
+        let mut reporter = Reporter::new(Arc::default());
+        reporter.probed(probed.as_ref());
+        for _ in 0..=3 {
+            reporter.tell_progress(sync);
+            reporter.tell_waiting(PeerState::Starting, None, &peer, SECOND);
+            tokio::time::advance(SECOND).await;
+        }
+        log.text()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_server_that_does_not_reach_its_peer_advises_to_start_alone() {
+        assert!(logged(None, None).await.contains("--alone"));
+
+        let answered = ProbeResult::Answered(PeerInfo {
+            state: PeerState::Starting,
+            peer_timeout: SECOND,
+            highest: OpNumber(0),
+            dropped: None,
+            limits: Limits::default().into(),
+            served: None,
+        });
+        let log = logged(Some(answered), None).await;
+        assert!(
+            log.contains("it has answered") && !log.contains("--"),
+            "{log}"
+        );
+
+        let log = logged(None, Some(SyncProgress::Receiving { locks: 7 })).await;
+        assert_eq!(log.lines().count(), 1, "{log}");
+        assert!(
+            log.contains("receiving the state from its peer: 7"),
+            "{log}"
+        );
+    }
+}

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use lockservice::internals::rpc::{Purpose, dial};
-use lockservice::testkit::{Direction, Proxy, wait_until};
+use lockservice::testkit::{Direction, Proxy};
 use lockservice::{Clerk, Servers, SystemNetwork};
 use lockservice_test_support::testbed::Testbed;
 use rustix::process::Signal;
@@ -103,7 +103,11 @@ async fn assert_drain_is_visible(group: Group, leads: bool) {
     assert!(group.process_mut(server).wait(TIMEOUT).await.success());
 }
 
-/// A pair with one lock, whose backup has restarted. Its sync has begun, and is held up.
+fn long_name() -> String {
+    "a".repeat(1_000)
+}
+
+/// A pair with one lock, whose backup has restarted. Its sync has begun, and its chunk is lost.
 async fn syncing() -> (Testbed, Proxy) {
     let mut pair = Testbed::on_sockets(&["primary", "backup"]);
     let link = Proxy::start(pair.servers().addresses()[1].clone()).await;
@@ -114,13 +118,12 @@ async fn syncing() -> (Testbed, Proxy) {
     let primary = pair.lockd(0).args([patient, &detour, "--drain-timeout=3s"]);
     pair.serve(0, primary).await;
     pair.wait_until_whole();
-    pair.lockc(&["lock", "a"]).assert().success();
+    pair.lockc(&["lock", &long_name()]).assert().success();
     pair.terminate(1).await;
 
-    link.set_round_trip(Duration::from_secs(1));
+    link.lose_larger_than(Direction::Requests, long_name().len());
     pair.serve(1, pair.lockd(1).args([patient])).await;
     pair.logs(1, "receiving the state from the peer").await;
-    link.hold(Direction::Requests);
     (pair, link)
 }
 
@@ -139,10 +142,12 @@ async fn both_servers_say_how_far_a_sync_is_and_a_stop_waits_for_it() {
 
     pair.signal(0, Signal::TERM);
     pair.logs(0, "serving on until the peer has a copy").await;
-    link.set_round_trip(Duration::ZERO);
-    link.release(Direction::Requests);
+    link.lose_nothing(Direction::Requests);
+    link.reset();
     assert!(pair.process_mut(0).wait(TIMEOUT).await.success());
-    pair.lockc(&["lock", "a"]).assert().code(1);
+    pair.lockc(&["lock", &long_name()]).assert().code(1);
+    let cause = "the sync was broken off: its connection ended";
+    assert!(pair.log(0).contains(cause), "{}", pair.log(0));
 }
 
 #[tokio::test]

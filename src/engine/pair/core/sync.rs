@@ -63,7 +63,7 @@ impl<T> Core<T> {
         effects.extend(lost.map(Effect::Event));
         abandon(queue, effects);
         effects.push(Effect::Event(Event::SyncBroken { cause }));
-        self.expect_peer(now, cause != SyncFailure::Closed);
+        self.expect_peer(now);
         self.detector.back_off(now);
     }
 
