@@ -201,6 +201,7 @@ impl Machine {
     ) -> Outcome {
         self.op = self.op.next();
         self.required_version = self.required_version.max(command.required_version());
+        self.merge_some();
         let step = &mut Step {
             issuer,
             notify: &mut notified,
@@ -256,6 +257,15 @@ impl Machine {
             Command::Clock { time } | Command::Tick { time } => self.tick(*time),
             Command::RaiseTokens { above } => self.raise_tokens(*above),
         }
+    }
+
+    /// Merges a few of the writes that were kept beside a snapshot. The state stays the same.
+    fn merge_some(&mut self) {
+        self.locks.merge_some();
+        self.clients.merge_some();
+        self.sessions.merge_some();
+        self.retained.merge_some();
+        self.values.merge_some();
     }
 
     fn call(&mut self, id: &CallId, verb: Verb, name: &LockName, step: &mut Step<'_>) -> Outcome {
@@ -429,8 +439,8 @@ impl Machine {
 
     /// Returns a snapshot of the current state, to be sent to another server in chunks.
     ///
-    /// This costs as little as a clone. Afterwards, the first change to each part of the tables
-    /// copies that part, while the snapshot still holds it.
+    /// This costs as little as a clone. Afterwards, the first change to an entry copies that
+    /// entry, while the snapshot still holds it.
     pub fn snapshot(&self) -> Snapshot {
         Snapshot::new(self)
     }

@@ -15,8 +15,8 @@ use super::usage::Usage;
 use crate::service::{CallId, Refusal, Revision, SessionTerms};
 use crate::types::{ClientId, IdentityHash, Seq, SessionId};
 
-/// A snapshot costs a pointer for each shard, and each first write after it copies one. Tests keep
-/// many machines, so they use few shards.
+/// A snapshot costs a pointer for each shard, and a shard grows in one step. Tests keep many
+/// machines, so they use few shards.
 const SHARDS: usize = if cfg!(test) { 4 } else { 1024 };
 
 /// The open sessions.
@@ -162,6 +162,15 @@ impl ClientTable {
 
     pub(super) fn sessions_of(&self, identity: IdentityHash) -> u64 {
         self.used.of(identity)
+    }
+
+    pub(super) fn merge_some(&mut self) {
+        self.table.merge_some();
+    }
+
+    #[cfg(test)]
+    pub(super) fn is_merged(&self) -> bool {
+        self.table.is_merged()
     }
 
     pub(super) const fn sum(&self) -> Sum {

@@ -64,7 +64,7 @@ impl Machine {
                 return Page { locks, next: None };
             };
             visited += shard.len();
-            for (name, entry) in sorted(shard, is_listed, next.after.as_ref()) {
+            for (name, entry) in sorted(shard.iter(), is_listed, next.after.as_ref()) {
                 let info = self.info(name, Some(entry), MAX_ENTRIES_LISTED);
                 let Some(rest) = room.checked_sub(max_encoded_bytes(&info)) else {
                     let next = Some(next);

@@ -6,15 +6,15 @@ use super::digest::{self, EntryHash, Sum};
 use super::footprint;
 use super::owned::{Owned, Unowned};
 use super::queue_entry::{AcquireRequest, Grant, Holder, Ordinal, QueueEntry};
-use super::shards::{self, Table, Walk};
+use super::shards::{self, Shard, Table, Walk};
 use super::usage::Usage;
 use crate::service::{LockMode, Revision};
 use crate::types::{IdentityHash, LockName, Token, UnixTime};
 #[cfg(test)]
 use crate::types::{Seq, SessionId};
 
-/// A snapshot costs a pointer for each shard, and each first write after it copies one. Tests keep
-/// many machines, so they use few shards.
+/// A snapshot costs a pointer for each shard, and a shard grows in one step. Tests keep many
+/// machines, so they use few shards.
 const SHARDS: usize = if cfg!(test) { 4 } else { 1024 };
 
 /// A held lock. Nearly all locks are unowned without waiters: a null pointer, unless they count
@@ -171,10 +171,7 @@ impl Locks {
     }
 
     /// The held locks in a shard.
-    pub(super) fn shard(
-        &self,
-        shard: usize,
-    ) -> Option<impl ExactSizeIterator<Item = (&LockName, &Entry)>> {
+    pub(super) fn shard(&self, shard: usize) -> Option<&Shard<LockName, Entry>> {
         self.table.shard(shard)
     }
 
@@ -336,6 +333,15 @@ impl Locks {
 
     pub(super) fn locks_of(&self, identity: IdentityHash) -> u64 {
         self.used.of(identity)
+    }
+
+    pub(super) fn merge_some(&mut self) {
+        self.table.merge_some();
+    }
+
+    #[cfg(test)]
+    pub(super) fn is_merged(&self) -> bool {
+        self.table.is_merged()
     }
 
     pub(super) const fn sum(&self) -> Sum {

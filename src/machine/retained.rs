@@ -76,6 +76,15 @@ impl Retained {
         self.table.len()
     }
 
+    pub(super) fn merge_some(&mut self) {
+        self.table.merge_some();
+    }
+
+    #[cfg(test)]
+    pub(super) fn is_merged(&self) -> bool {
+        self.table.is_merged()
+    }
+
     pub(super) const fn sum(&self) -> Sum {
         self.sum
     }

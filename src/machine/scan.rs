@@ -59,7 +59,7 @@ impl Machine {
                 }
                 (Scope::Prefix { .. }, Some(locks)) => {
                     visited += locks.len();
-                    sorted(locks, &|name| scope.includes(name), None)
+                    sorted(locks.iter(), &|name| scope.includes(name), None)
                 }
                 _ => return (page, None),
             };

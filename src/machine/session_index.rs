@@ -97,6 +97,10 @@ impl SessionIndex {
         Some(entry_ref)
     }
 
+    pub(super) fn merge_some(&mut self) {
+        self.table.merge_some();
+    }
+
     /// The number of a session's queue entries.
     pub(super) fn entries_of(&self, session: SessionId) -> usize {
         let entry = self.table.get(at(session), &session);

@@ -1,20 +1,23 @@
 //! A hash map in shards, which clones share until one of them writes.
 //!
 //! A server that is synced gets a consistent snapshot of the machine while clients continue. So
-//! cloning a [`Table`] copies only pointers, and the first later write to a shard copies that
-//! shard.
+//! cloning a [`Table`] copies only pointers, and a later write copies only its entry
+//! ([`shard`]).
 
-use std::collections::VecDeque;
+mod shard;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeSet, VecDeque};
 use std::hash::Hash;
 use std::sync::Arc;
 
-use foldhash::fast::RandomState;
-use indexmap::IndexMap;
+pub(super) use self::shard::Shard;
+use self::shard::{Map, free_room, make_room};
 
-/// How much unused capacity a shard may keep; more is freed.
-const SMALL: usize = 8;
-
-type Shard<K, V> = IndexMap<K, V, RandomState>;
+/// How many entries of a table's frozen shards a command merges. A command inserts at most one, so
+/// merging catches up. More would make a round of calls take several times as long meanwhile.
+const ENTRIES_MERGED: usize = 2;
 
 /// Where an entry is stored: a well spread number that depends only on its key, so that the order
 /// of a snapshot does not depend on a seed.
@@ -22,9 +25,11 @@ type Shard<K, V> = IndexMap<K, V, RandomState>;
 pub(super) struct Slot(pub(super) u64);
 
 /// A hash map in a fixed number of copy-on-write shards.
-#[derive(Clone, PartialEq, Eq)]
-pub(super) struct Table<K: Hash + Eq, V> {
+#[derive(Clone)]
+pub(super) struct Table<K, V> {
     shards: Box<[Arc<Shard<K, V>>]>,
+    /// The shards that have a frozen part. A [`Walk`] drops them in this order.
+    frozen: BTreeSet<usize>,
     len: u64,
     /// Set from [`Self::keep_room`] to [`Self::free_room`], which are in one command.
     keeps_room: bool,
@@ -36,6 +41,7 @@ impl<K: Hash + Eq + Clone, V: Clone> Table<K, V> {
         assert!(shards.is_power_of_two(), "an index is a mask");
         Self {
             shards: vec![Arc::default(); shards].into_boxed_slice(),
+            frozen: BTreeSet::new(),
             len: 0,
             keeps_room: false,
         }
@@ -49,19 +55,19 @@ impl<K: Hash + Eq + Clone, V: Clone> Table<K, V> {
         self.shards[self.index(slot)].get(key)
     }
 
-    /// Returns a mutable value. Copies a shared shard even if the key is missing, so call
+    /// Returns a mutable value. Freezes a shared shard even if the key is missing, so call
     /// [`get`](Self::get) first where that is likely.
     pub(super) fn get_mut(&mut self, slot: Slot, key: &K) -> Option<&mut V> {
-        self.shard_mut(slot).get_mut(key)
+        self.map_for(slot, key).0.get_mut(key)
     }
 
     /// Inserts an entry. Its key must be new.
     pub(super) fn insert(&mut self, slot: Slot, key: K, value: V) {
-        let shard = self.shard_mut(slot);
-        make_room(shard);
-        let previous = shard.insert(key, value);
+        let (map, len) = self.map_for(slot, &key);
+        make_room(map);
+        let previous = map.insert(key, value);
         debug_assert!(previous.is_none(), "the key must be new");
-        self.len += 1;
+        *len += 1;
     }
 
     /// Returns the value of an entry, inserting it if it is missing.
@@ -71,30 +77,56 @@ impl<K: Hash + Eq + Clone, V: Clone> Table<K, V> {
         key: &K,
         value: impl FnOnce() -> V,
     ) -> &mut V {
-        let at = self.index(slot);
-        let shard = Arc::make_mut(&mut self.shards[at]);
-        let entry = shard.get_index_of(key).unwrap_or_else(|| {
-            make_room(shard);
-            self.len += 1;
-            shard.insert_full(key.clone(), value()).0
+        let (map, len) = self.map_for(slot, key);
+        let position = map.get_index_of(key).unwrap_or_else(|| {
+            make_room(map);
+            *len += 1;
+            map.insert_full(key.clone(), value()).0
         });
-        &mut shard[entry]
+        &mut map[position]
     }
 
-    /// Removes an entry. Copies no shared shard if the entry is missing.
+    /// Removes an entry. Freezes no shared shard if the entry is missing.
     pub(super) fn remove(&mut self, slot: Slot, key: &K) -> Option<V> {
-        let index = self.index(slot);
-        let shard = &mut self.shards[index];
-        if Arc::get_mut(shard).is_none() {
+        let shard = &self.shards[self.index(slot)];
+        if is_shared(shard) {
             shard.get(key)?;
         }
-        let shard = Arc::make_mut(shard);
-        let value = shard.swap_remove(key)?;
-        if !self.keeps_room {
-            free_room(shard);
+        let keeps_room = self.keeps_room;
+        let (map, len) = self.map_for(slot, key);
+        let value = map.swap_remove(key)?;
+        if !keeps_room {
+            free_room(map);
         }
-        self.len -= 1;
+        *len -= 1;
         Some(value)
+    }
+
+    /// Merges a few entries of the frozen shards that no clone reads any more. Each command calls
+    /// this, so stale entries are freed even if their table gets no more writes.
+    pub(super) fn merge_some(&mut self) {
+        if !self.frozen.is_empty() {
+            self.merge(ENTRIES_MERGED);
+        }
+    }
+
+    #[cold]
+    fn merge(&mut self, entries: usize) {
+        for _ in 0..entries {
+            let first = self.frozen.first();
+            let Some(shard) = first.and_then(|index| Arc::get_mut(&mut self.shards[*index])) else {
+                return;
+            };
+            if shard.merge_entry() {
+                self.frozen.pop_first();
+            }
+        }
+    }
+
+    /// Whether no shard has a frozen part.
+    #[cfg(test)]
+    pub(super) fn is_merged(&self) -> bool {
+        self.frozen.is_empty()
     }
 
     /// Lets no removal shrink a shard until [`Self::free_room`].
@@ -109,7 +141,7 @@ impl<K: Hash + Eq + Clone, V: Clone> Table<K, V> {
     pub(super) fn free_room(&mut self) {
         if std::mem::take(&mut self.keeps_room) {
             let unshared = self.shards.iter_mut().filter_map(Arc::get_mut);
-            unshared.for_each(free_room);
+            unshared.for_each(Shard::free_room);
         }
     }
 
@@ -117,9 +149,9 @@ impl<K: Hash + Eq + Clone, V: Clone> Table<K, V> {
         self.shards.iter().flat_map(|shard| shard.iter())
     }
 
-    /// The entries of a shard; `None` if it does not exist.
-    pub(super) fn shard(&self, shard: usize) -> Option<impl ExactSizeIterator<Item = (&K, &V)>> {
-        self.shards.get(shard).map(|shard| shard.iter())
+    /// A shard; `None` if it does not exist.
+    pub(super) fn shard(&self, shard: usize) -> Option<&Shard<K, V>> {
+        self.shards.get(shard).map(Arc::as_ref)
     }
 
     fn index(&self, slot: Slot) -> usize {
@@ -131,39 +163,53 @@ impl<K: Hash + Eq + Clone, V: Clone> Table<K, V> {
         index
     }
 
-    fn shard_mut(&mut self, slot: Slot) -> &mut Shard<K, V> {
+    /// The map that takes a write to `key`, and the length of the table.
+    #[inline]
+    fn map_for(&mut self, slot: Slot, key: &K) -> (&mut Map<K, V>, &mut u64) {
         let index = self.index(slot);
-        Arc::make_mut(&mut self.shards[index])
+        let shard = &mut self.shards[index];
+        if is_shared(shard) {
+            Self::unshare(shard, index, &mut self.frozen);
+        }
+        let shard = Arc::get_mut(shard).expect("only this table could share it again");
+        (shard.map_for(key), &mut self.len)
+    }
+
+    #[cold]
+    fn unshare(shard: &mut Arc<Shard<K, V>>, index: usize, frozen: &mut BTreeSet<usize>) {
+        if Shard::freeze(shard) {
+            frozen.insert(index);
+        } else {
+            Arc::make_mut(shard);
+        }
     }
 }
 
-/// Grows a full shard by a quarter. Doubling, as collections do, would leave a third of a large
-/// table's memory unused.
-fn make_room<K: Hash + Eq, V>(shard: &mut Shard<K, V>) {
-    if shard.len() == shard.capacity() {
-        shard.reserve_exact((shard.len() / 4).max(SMALL / 2));
+impl<K: Hash + Eq, V: Eq> PartialEq for Table<K, V> {
+    fn eq(&self, other: &Self) -> bool {
+        self.shards == other.shards
     }
 }
 
-/// Shrinks a shard that is much too large, but not so far that the next insertion grows it.
-fn free_room<K: Hash + Eq, V>(shard: &mut Shard<K, V>) {
-    if shard.capacity() > SMALL && shard.len() < shard.capacity() / 4 {
-        shard.shrink_to(shard.len() * 2);
-    }
+impl<K: Hash + Eq, V: Eq> Eq for Table<K, V> {}
+
+/// Another thread may drop its clone at any time, which only makes a freeze needless.
+fn is_shared<T>(shard: &Arc<T>) -> bool {
+    Arc::strong_count(shard) > 1
 }
 
-/// Walks over the entries of a frozen table, and drops each shard after it.
+/// Walks over the entries that a table had, and drops each shard after it.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Walk<K: Hash + Eq, V> {
     /// The remaining shards, without the empty ones.
     shards: VecDeque<Arc<Shard<K, V>>>,
-    /// The position of the next entry in the first shard.
+    /// The position in the first shard from which on entries remain.
     entry: usize,
 }
 
 impl<K: Hash + Eq, V> Walk<K, V> {
     pub(super) fn new(table: &Table<K, V>) -> Self {
-        let shards = table.shards.iter().filter(|shard| !shard.is_empty());
+        let shards = table.shards.iter().filter(|shard| shard.len() > 0);
         Self {
             shards: shards.cloned().collect(),
             entry: 0,
@@ -172,131 +218,16 @@ impl<K: Hash + Eq, V> Walk<K, V> {
 
     /// The next entry; `None` at the end.
     pub(super) fn peek(&self) -> Option<(&K, &V)> {
-        self.shards.front()?.get_index(self.entry)
+        Some(self.shards.front()?.first_from(self.entry)?.1)
     }
 
     /// Skips the next entry.
     pub(super) fn advance(&mut self) {
-        self.entry += 1;
+        let next = self.shards.front().and_then(|it| it.first_from(self.entry));
+        self.entry = next.map_or(0, |(position, _)| position + 1);
         if self.peek().is_none() {
             self.shards.pop_front();
             self.entry = 0;
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const SHARDS: usize = 4;
-
-    fn filled(len: u64) -> Table<u64, u64> {
-        let mut table = Table::new(SHARDS);
-        for key in 0..len {
-            table.insert(Slot(key), key, key);
-        }
-        table
-    }
-
-    fn room(table: &Table<u64, u64>) -> usize {
-        table.shards.iter().map(|shard| shard.capacity()).sum()
-    }
-
-    fn shared(one: &Table<u64, u64>, other: &Table<u64, u64>) -> usize {
-        std::iter::zip(&one.shards, &other.shards)
-            .filter(|(one, other)| Arc::ptr_eq(one, other))
-            .count()
-    }
-
-    #[test]
-    fn a_write_copies_only_the_shard_that_it_changes() {
-        let original = filled(100);
-        let mut copy = original.clone();
-        copy.remove(Slot(5), &5);
-        assert_eq!(shared(&original, &copy), SHARDS - 1);
-        copy.insert(Slot(101), 101, 101);
-        assert_eq!(shared(&original, &copy), SHARDS - 1);
-        *copy.get_mut(Slot(6), &6).expect("it is there") = 0;
-        assert_eq!(shared(&original, &copy), SHARDS - 2);
-        assert!(original == filled(100));
-    }
-
-    #[test]
-    fn removing_a_missing_entry_copies_nothing() {
-        let original = filled(100);
-        let mut copy = original.clone();
-        assert_eq!(copy.remove(Slot(777), &777), None);
-        assert_eq!(shared(&original, &copy), SHARDS);
-    }
-
-    #[test]
-    fn the_shards_of_a_new_table_are_shared() {
-        let table = Table::<u64, u64>::new(SHARDS);
-        assert!(
-            table
-                .shards
-                .iter()
-                .all(|shard| Arc::ptr_eq(shard, &table.shards[0]))
-        );
-        assert_eq!(room(&table), 0);
-    }
-
-    #[test]
-    fn a_full_shard_grows_by_a_quarter() {
-        let mut table = Table::new(SHARDS);
-        for len in 1..1_000 {
-            let key = len as u64;
-            table.insert(Slot(0), key, key);
-            assert!(room(&table) <= len * 5 / 4 + SMALL, "{len}");
-        }
-    }
-
-    #[test]
-    fn an_emptied_table_keeps_little_unused_capacity() {
-        let mut table = filled(100_000);
-        assert!(room(&table) < 100_000 * 5 / 4 + SHARDS * SMALL);
-        for key in 0..100_000 {
-            assert_eq!(table.remove(Slot(key), &key), Some(key));
-        }
-        assert_eq!(table.len(), 0);
-        assert!(room(&table) <= SHARDS * 2 * SMALL, "{}", room(&table));
-    }
-
-    #[test]
-    fn a_table_that_keeps_its_room_frees_it_afterwards() {
-        let mut table = filled(1_000);
-        let before = room(&table);
-        table.keep_room();
-        for key in 0..1_000 {
-            table.remove(Slot(key), &key);
-        }
-        assert_eq!(room(&table), before);
-        table.free_room();
-        assert_eq!(room(&table), 0);
-        assert!(table == Table::new(SHARDS));
-    }
-
-    #[test]
-    fn a_walk_visits_every_entry_and_drops_the_shards_behind_it() {
-        let mut table = filled(100);
-        let mut walk = Walk::new(&table);
-        let held = |table: &Table<u64, u64>| {
-            table
-                .shards
-                .iter()
-                .filter(|shard| Arc::strong_count(shard) > 1)
-                .count()
-        };
-        let mut passed = Vec::new();
-        while let Some((key, _)) = walk.peek() {
-            passed.push(*key);
-            assert_eq!(held(&table), SHARDS - (passed.len() - 1) / (100 / SHARDS));
-            walk.advance();
-        }
-        assert_eq!(held(&table), 0);
-        passed.sort_unstable();
-        assert_eq!(passed, (0..100).collect::<Vec<_>>());
-        table.remove(Slot(0), &0);
     }
 }

@@ -4,6 +4,7 @@ mod attributes;
 mod listing;
 mod notifications;
 mod replicas;
+mod sharing;
 
 use std::assert_matches;
 
