@@ -67,6 +67,13 @@ pub(super) enum Unlocked {
     Owned,
 }
 
+/// A queue entry that was removed.
+pub(super) struct Removed {
+    pub(super) entry: QueueEntry,
+    /// Whether sessions wait for its lock: the caller must then grant it to them.
+    pub(super) is_awaited: bool,
+}
+
 impl Default for Locks {
     fn default() -> Self {
         Self {
@@ -100,30 +107,27 @@ impl Locks {
     /// Frees the lock if it is unowned and held. The caller must then grant the lock to waiters.
     pub(super) fn unlock(&mut self, name: &LockName) -> Unlocked {
         let hash = digest::of_lock(name);
-        match self.table.get(slot(hash), name) {
-            None => Unlocked::WasFree,
-            Some(Some(owned)) if owned.is_owned() => Unlocked::Owned,
-            Some(Some(_)) => {
-                let unowned = self.change(name, hash, |owned| owned.unowned.take());
-                self.unowned -= 1;
-                let identity = unowned.and_then(|unowned| unowned.identity);
-                self.bytes -= footprint::of_identity(identity);
-                self.used.remove(identity);
-                self.sum.remove(digest::of_unowned(hash, identity));
-                if self.is_held(name) {
-                    Unlocked::Awaited
-                } else {
-                    Unlocked::Freed
-                }
+        let Some(mut found) = self.table.find_mut(slot(hash), name) else {
+            return Unlocked::WasFree;
+        };
+        let (identity, is_awaited) = match found.value() {
+            None => (None, false),
+            Some(owned) if owned.is_owned() => return Unlocked::Owned,
+            Some(owned) => {
+                let identity = owned.unowned.take().and_then(|unowned| unowned.identity);
+                (identity, !owned.is_free())
             }
-            Some(None) => {
-                self.table.remove(slot(hash), name);
-                self.unowned -= 1;
-                self.bytes -= footprint::of_lock(name);
-                self.sum.remove(digest::of_unowned(hash, None));
-                Unlocked::Freed
-            }
+        };
+        self.unowned -= 1;
+        self.bytes -= footprint::of_identity(identity);
+        self.used.remove(identity);
+        self.sum.remove(digest::of_unowned(hash, identity));
+        if is_awaited {
+            return Unlocked::Awaited;
         }
+        found.remove();
+        self.bytes -= footprint::of_lock(name);
+        Unlocked::Freed
     }
 
     /// Prepares the removal of that many queue entries. [`Self::free_room`] must follow, and visits
@@ -178,7 +182,12 @@ impl Locks {
     /// Inserts a queue entry. Returns false if its ordinal is not new.
     pub(super) fn insert(&mut self, name: &LockName, ordinal: Ordinal, entry: QueueEntry) -> bool {
         let hash = digest::of_lock(name);
-        let new = self.change(name, hash, |owned| owned.insert(ordinal, entry));
+        let lock = self.table.get_or_insert_with(slot(hash), name, || {
+            self.bytes += footprint::of_lock(name);
+            Some(Box::default())
+        });
+        let owned = lock.get_or_insert_with(|| Box::new(Owned::unowned(None)));
+        let new = owned.insert(ordinal, entry);
         if new {
             self.sum.add(digest::of_queue_entry(hash, ordinal, &entry));
             self.entries += 1;
@@ -189,18 +198,26 @@ impl Locks {
         new
     }
 
-    /// Removes a queue entry. The caller must then grant the lock to waiters.
-    pub(super) fn remove(&mut self, name: &LockName, ordinal: Ordinal) -> Option<QueueEntry> {
+    /// Removes a queue entry, and the lock if it is free then.
+    pub(super) fn remove(&mut self, name: &LockName, ordinal: Ordinal) -> Option<Removed> {
         let hash = digest::of_lock(name);
-        self.table.get(slot(hash), name)?.as_ref()?;
-        let entry = self.change(name, hash, |owned| owned.remove(ordinal))?;
+        let mut found = self.table.find_mut(slot(hash), name)?;
+        let owned = found.value().as_mut()?;
+        let entry = owned.remove(ordinal)?;
+        let is_awaited = owned.waiters() > 0;
+        if owned.is_free() {
+            found.remove();
+            self.bytes -= footprint::of_lock(name);
+        } else if owned.is_only_unowned() {
+            *found.value() = None;
+        }
         self.sum
             .remove(digest::of_queue_entry(hash, ordinal, &entry));
         self.entries -= 1;
         self.bytes -= footprint::of_queue_entry(name);
         self.waiters -= u64::from(entry.grant.is_none());
         self.used.remove(entry.request.identity);
-        Some(entry)
+        Some(Removed { entry, is_awaited })
     }
 
     /// Grants the lock to the waiters that its mode admits. If others still wait, marks the lock
@@ -216,69 +233,39 @@ impl Locks {
         if self.waiters == 0 {
             return;
         }
-        while let Some(ordinal) = self.owned(name).and_then(Owned::next_in_turn) {
+        let hash = digest::of_lock(name);
+        let Some(Some(owned)) = self.table.get_mut(slot(hash), name) else {
+            return;
+        };
+        let mut update = |owned: &mut Owned, ordinal, grant| {
+            let Some(before) = owned.grant(ordinal, grant) else {
+                return;
+            };
+            let after = QueueEntry {
+                grant: Some(grant),
+                ..before
+            };
+            self.sum
+                .remove(digest::of_queue_entry(hash, ordinal, &before));
+            self.sum.add(digest::of_queue_entry(hash, ordinal, &after));
+            self.waiters -= u64::from(before.grant.is_none());
+            notified(ordinal, before.request, grant);
+        };
+        while let Some(ordinal) = owned.next_in_turn() {
             let grant = Grant {
                 token: Token(next_revision().0),
                 contended: None,
                 since,
             };
-            self.update(name, ordinal, grant, &mut notified);
+            update(owned, ordinal, grant);
         }
-        let unaware = self.owned(name).map(Owned::unaware);
-        for ordinal in unaware.into_iter().flatten() {
-            let entry = self.entry_at(name, ordinal);
-            let Some(grant) = entry.and_then(|entry| entry.grant) else {
+        for ordinal in owned.unaware() {
+            let Some(grant) = owned.entry(ordinal).and_then(|entry| entry.grant) else {
                 continue;
             };
             let contended = Some(next_revision());
-            self.update(name, ordinal, Grant { contended, ..grant }, &mut notified);
+            update(owned, ordinal, Grant { contended, ..grant });
         }
-    }
-
-    fn update(
-        &mut self,
-        name: &LockName,
-        ordinal: Ordinal,
-        grant: Grant,
-        notified: &mut impl FnMut(Ordinal, AcquireRequest, Grant),
-    ) {
-        let hash = digest::of_lock(name);
-        let Some(before) = self.change(name, hash, |owned| owned.grant(ordinal, grant)) else {
-            return;
-        };
-        let request = before.request;
-        let after = QueueEntry {
-            request,
-            grant: Some(grant),
-        };
-        self.sum
-            .remove(digest::of_queue_entry(hash, ordinal, &before));
-        self.sum.add(digest::of_queue_entry(hash, ordinal, &after));
-        self.waiters -= u64::from(before.grant.is_none());
-        notified(ordinal, request, grant);
-    }
-
-    /// Changes the entries of a lock; removes it if it is free, and shrinks it if it is unowned.
-    fn change<R>(
-        &mut self,
-        name: &LockName,
-        hash: EntryHash,
-        change: impl FnOnce(&mut Owned) -> R,
-    ) -> R {
-        let at = slot(hash);
-        let entry = self.table.get_or_insert_with(at, name, || {
-            self.bytes += footprint::of_lock(name);
-            Some(Box::default())
-        });
-        let owned = entry.get_or_insert_with(|| Box::new(Owned::unowned(None)));
-        let result = change(owned);
-        if owned.is_free() {
-            self.table.remove(at, name);
-            self.bytes -= footprint::of_lock(name);
-        } else if owned.is_only_unowned() {
-            *entry = None;
-        }
-        result
     }
 
     #[cfg(test)]

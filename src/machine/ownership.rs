@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::command::{Command, Outcome, Touched};
 use super::history::Ending;
+use super::locks::Removed;
 use super::owned::{Owner, RetainedLock};
 use super::queue_entry::{AcquireRequest, Grant, Holder, Ordinal, QueueEntry};
 use super::session::SessionInfo;
@@ -92,8 +93,11 @@ impl Machine {
         self.clients.forget_broken(id.session, acquired);
         if let Some(entry) = self.sessions.remove(id.session, acquired) {
             let owner = |machine: &Self| machine.owner(id.client, id.session);
-            was_held = self.leave(&entry, owner, GrantEnd::Released, step);
-            self.grant_and_notify(&entry.name, step);
+            let left = self.leave(&entry, owner, GrantEnd::Released, step);
+            was_held = left.was_held;
+            if left.is_awaited {
+                self.grant_and_notify(&entry.name, step);
+            }
         } else {
             // The acquire call may still arrive. Its client has given it up, so storing an outcome
             // for that call keeps it from acquiring the lock.
@@ -239,27 +243,31 @@ impl Machine {
         Outcome::Call(was_held)
     }
 
-    /// Removes a session's queue entry, unless it is retained. Returns whether the lock was held.
+    /// Removes a session's queue entry, unless it is retained.
     fn leave(
         &mut self,
         entry: &EntryRef,
         owner: impl Fn(&Self) -> Owner,
         end: GrantEnd,
         step: &mut Step<'_>,
-    ) -> bool {
+    ) -> Left {
         let EntryRef { name, ordinal, .. } = entry;
         if self.retained.len() > 0
-            && let Some(QueueEntry { grant, .. }) = self.locks.entry_at(name, *ordinal)
+            && let Some(lock) = self.locks.owned(name)
+            && let Some(QueueEntry { grant, .. }) = lock.entry(*ordinal)
             && let Some(Grant { token, .. }) = grant
             && self.retained.leave(token, owner(self))
         {
             (step.touch)(name, Touched::Holder(*ordinal));
-            return true;
+            return Left {
+                was_held: true,
+                is_awaited: lock.waiters() > 0,
+            };
         }
         self.remove_entry(name, *ordinal, |it| Some(owner(it)), end.into(), step)
     }
 
-    /// Removes a queue entry with its value. Returns whether it held the lock.
+    /// Removes a queue entry with its value.
     fn remove_entry(
         &mut self,
         name: &LockName,
@@ -267,9 +275,9 @@ impl Machine {
         owner: impl FnOnce(&Self) -> Option<Owner>,
         ending: Ending<'_>,
         step: &mut Step<'_>,
-    ) -> bool {
-        let Some(entry) = self.locks.remove(name, ordinal) else {
-            return false;
+    ) -> Left {
+        let Some(Removed { entry, is_awaited }) = self.locks.remove(name, ordinal) else {
+            return Left::default();
         };
         self.values.set(&entry.request, None);
         (step.touch)(name, entry.touched(ordinal));
@@ -277,7 +285,10 @@ impl Machine {
             Some(grant) => self.record_end(name, (ordinal, entry.request, grant), owner, ending),
             None => self.forget_waiter(ordinal),
         }
-        entry.grant.is_some()
+        Left {
+            was_held: entry.grant.is_some(),
+            is_awaited,
+        }
     }
 
     fn owner(&self, client: ClientId, session: SessionId) -> Owner {
@@ -302,10 +313,13 @@ impl Machine {
         if closed {
             let entries = self.sessions.close(session);
             self.locks.keep_room(entries.len());
-            for entry in &entries {
-                self.leave(entry, |_| owner.clone(), end, step);
+            let mut awaited = Vec::new();
+            for entry in entries {
+                if self.leave(&entry, |_| owner.clone(), end, step).is_awaited {
+                    awaited.push(entry.name);
+                }
             }
-            for EntryRef { name, .. } in entries {
+            for name in awaited {
                 self.grant_and_notify(&name, step);
             }
             self.locks.free_room();
@@ -496,6 +510,14 @@ impl Machine {
     fn is_session(&self, session: SessionId) -> bool {
         self.clients.terms(session).is_some()
     }
+}
+
+/// The result of leaving a lock.
+#[derive(Default)]
+struct Left {
+    was_held: bool,
+    /// Whether sessions wait for the lock. Only then is it worth another lookup.
+    is_awaited: bool,
 }
 
 /// Returns the next revision that `issuer` may make. Each server's revisions have their own

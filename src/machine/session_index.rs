@@ -116,10 +116,12 @@ impl SessionIndex {
     }
 
     /// Removes all queue entries of a session, in the order of their calls.
-    pub(super) fn close(&mut self, session: SessionId) -> Vec<EntryRef> {
+    pub(super) fn close(
+        &mut self,
+        session: SessionId,
+    ) -> impl ExactSizeIterator<Item = EntryRef> + use<> {
         let entry = self.table.remove(at(session), &session);
-        let entries = entry.unwrap_or_default().entries;
-        entries.into_values().collect()
+        entry.unwrap_or_default().entries.into_values()
     }
 
     /// The queue entries of a session from the call `from` on, in the order of their calls.

@@ -56,7 +56,7 @@ impl<K: Hash + Eq + Clone, V: Clone> Table<K, V> {
     }
 
     /// Returns a mutable value. Freezes a shared shard even if the key is missing, so call
-    /// [`get`](Self::get) first where that is likely.
+    /// [`find_mut`](Self::find_mut) where that is likely.
     pub(super) fn get_mut(&mut self, slot: Slot, key: &K) -> Option<&mut V> {
         self.map_for(slot, key).0.get_mut(key)
     }
@@ -86,20 +86,24 @@ impl<K: Hash + Eq + Clone, V: Clone> Table<K, V> {
         &mut map[position]
     }
 
-    /// Removes an entry. Freezes no shared shard if the entry is missing.
-    pub(super) fn remove(&mut self, slot: Slot, key: &K) -> Option<V> {
+    /// Finds an entry, to change or remove it. Freezes no shared shard if the entry is missing.
+    pub(super) fn find_mut(&mut self, slot: Slot, key: &K) -> Option<Found<'_, K, V>> {
         let shard = &self.shards[self.index(slot)];
         if is_shared(shard) {
             shard.get(key)?;
         }
         let keeps_room = self.keeps_room;
         let (map, len) = self.map_for(slot, key);
-        let value = map.swap_remove(key)?;
-        if !keeps_room {
-            free_room(map);
-        }
-        *len -= 1;
-        Some(value)
+        Some(Found {
+            position: map.get_index_of(key)?,
+            map,
+            len,
+            keeps_room,
+        })
+    }
+
+    pub(super) fn remove(&mut self, slot: Slot, key: &K) -> Option<V> {
+        self.find_mut(slot, key)?.remove()
     }
 
     /// Merges a few entries of the frozen shards that no clone reads any more. Each command calls
@@ -196,6 +200,30 @@ impl<K: Hash + Eq, V: Eq> Eq for Table<K, V> {}
 /// Another thread may drop its clone at any time, which only makes a freeze needless.
 fn is_shared<T>(shard: &Arc<T>) -> bool {
     Arc::strong_count(shard) > 1
+}
+
+/// An entry that can be changed and then removed, without another lookup.
+pub(super) struct Found<'a, K, V> {
+    map: &'a mut Map<K, V>,
+    position: usize,
+    /// The length of the table.
+    len: &'a mut u64,
+    keeps_room: bool,
+}
+
+impl<K: Hash + Eq, V> Found<'_, K, V> {
+    pub(super) fn value(&mut self) -> &mut V {
+        &mut self.map[self.position]
+    }
+
+    pub(super) fn remove(self) -> Option<V> {
+        let (_, value) = self.map.swap_remove_index(self.position)?;
+        if !self.keeps_room {
+            free_room(self.map);
+        }
+        *self.len -= 1;
+        Some(value)
+    }
 }
 
 /// Walks over the entries that a table had, and drops each shard after it.

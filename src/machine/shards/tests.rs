@@ -1,4 +1,6 @@
+use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::hash::Hasher;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -243,4 +245,30 @@ proptest! {
             assert_equal(&table, &model);
         }
     }
+}
+
+/// A key that counts how often it is hashed.
+#[derive(Clone, PartialEq, Eq)]
+struct CountingKey<'a>(u64, &'a Cell<u32>);
+
+impl Hash for CountingKey<'_> {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.1.update(|hashes| hashes + 1);
+        self.0.hash(state);
+    }
+}
+
+#[test]
+fn an_entry_is_changed_and_removed_with_one_lookup() {
+    let hashes = Cell::new(0);
+    let mut table = Table::new(SHARDS);
+    for key in 0..100 {
+        table.insert(Slot(key), CountingKey(key, &hashes), key);
+    }
+    hashes.set(0);
+    let found = table.find_mut(Slot(5), &CountingKey(5, &hashes));
+    let mut found = found.expect("it is there");
+    *found.value() += 1;
+    assert_eq!(found.remove(), Some(6));
+    assert_eq!((hashes.get(), table.len()), (1, 99));
 }

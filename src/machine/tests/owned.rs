@@ -148,6 +148,25 @@ fn the_locks_of_a_session_are_released_when_it_ends_and_never_granted_to_itself(
     assert_eq!(machine.queue_entries(), 1);
 }
 
+/// Servers of different builds must give the same tokens.
+#[test]
+fn the_end_of_a_session_grants_its_locks_in_the_order_of_its_calls_even_if_one_is_retained() {
+    let (mut machine, mut alice, mut bob) = two();
+    let (acquired, _) = alice.acquire(&mut machine, "pool", permits(2));
+    alice.acquire(&mut machine, "job", WAITS);
+    alice.acquire(&mut machine, "pool", permits(2));
+    let retain = Command::Retain {
+        id: alice.next(),
+        acquired,
+        retention: 1_000.try_into().expect("a second"),
+    };
+    machine.apply(&retain, ServerId::A);
+    let (job, _) = bob.acquire(&mut machine, "job", WAITS);
+    let (pool, _) = bob.acquire(&mut machine, "pool", permits(2));
+    alice.expire(&mut machine);
+    assert_eq!(bob.granted(&machine), [pool, job]);
+}
+
 #[test]
 fn a_waiter_whose_session_ends_leaves_the_queue() {
     let (mut machine, mut alice, mut bob) = two();
