@@ -106,14 +106,16 @@ fn counter(table: &mut [u32], key: u32) -> &mut u32 {
 /// Hashes the first word of a name, and whether the name has many digits. Generated names, such as
 /// `orders/1742` or a UUID, nearly always do, and so differ from `orders/cleanup` and `db1/backup`.
 fn family_of(name: &[u8]) -> u64 {
-    let digits = name.iter().filter(|it| it.is_ascii_digit()).take(3).count();
+    let rest = &name[length_without(name, u8::is_ascii_digit)..];
+    let digits = rest.iter().filter(|it| it.is_ascii_digit()).take(3).count();
     xxh3_64_with_seed(first_word(name), digits.div_ceil(2) as u64)
 }
 
 /// What precedes the first punctuation, without a number at its end: `tenant` of `tenant17/job`.
 /// It is empty if it may be a generated id, because each id would be a rare family of its own.
 fn first_word(name: &[u8]) -> &[u8] {
-    let head = &name[..name.iter().position(u8::is_ascii_punctuation).unwrap_or(0)];
+    let length = length_without(name, u8::is_ascii_punctuation);
+    let head = &name[..if length < name.len() { length } else { 0 }];
     let number = head
         .iter()
         .rev()
@@ -123,4 +125,32 @@ fn first_word(name: &[u8]) -> &[u8] {
     let is_hex_id = head.len() >= MIN_HEX_ID && head.iter().all(u8::is_ascii_hexdigit);
     let is_mixed_id = head.len() > MAX_ABBREVIATION && word.iter().any(u8::is_ascii_digit);
     if is_hex_id || is_mixed_id { &[] } else { word }
+}
+
+/// The number of bytes before the first that `is_wanted` accepts, or of all.
+///
+/// It tests whole blocks without a branch, which the compiler vectorizes. Byte by byte, the search
+/// would take nearly half of the time in which a session with long names ends.
+fn length_without(name: &[u8], is_wanted: impl Fn(&u8) -> bool) -> usize {
+    const BLOCK: usize = 32;
+    let is_without = |block: &&[u8; BLOCK]| block.iter().fold(true, |all, it| all & !is_wanted(it));
+    let skipped = BLOCK * name.as_chunks().0.iter().take_while(is_without).count();
+    let rest = name[skipped..].iter();
+    skipped + rest.take_while(|it| !is_wanted(it)).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_search_by_blocks_finds_the_first_byte_at_any_position() {
+        for length in 0..100 {
+            for rest in [String::new(), "/".to_owned(), "/x".repeat(50)] {
+                let name = "x".repeat(length) + &rest;
+                let found = length_without(name.as_bytes(), u8::is_ascii_punctuation);
+                assert_eq!(found, length, "{name}");
+            }
+        }
+    }
 }
