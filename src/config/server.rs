@@ -165,8 +165,8 @@ impl Limits {
     }
 
     /// How much memory locks and sessions may take, in bytes: seven sixteenths, so that a copy of
-    /// every shard also fits, as a sync may need. The copy shares the names, so it is half as
-    /// large.
+    /// every entry also fits, as writes during a snapshot may need. The copy shares the names, so
+    /// it is half as large.
     #[must_use]
     pub(crate) fn state_bytes(&self) -> u64 {
         self.share(7)

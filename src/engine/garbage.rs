@@ -15,7 +15,7 @@ pub(crate) enum Garbage {
     State(Machine),
     /// The timers of a former leader.
     Timers(Retentions),
-    /// What a pair's primary has not sent. The snapshot alone has the shards that were written to.
+    /// What a pair's primary has not sent. The snapshot may be the last owner of much of a state.
     Unsent(VecDeque<Command>, Option<Snapshot>),
 }
 

@@ -1,7 +1,5 @@
 //! A server is asked to stop while clients wait at it.
 
-use std::time::Duration;
-
 use futures::future::try_join_all;
 use lockservice::internals::rpc::{Purpose, dial};
 use lockservice::testkit::{Direction, Proxy};
