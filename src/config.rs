@@ -103,7 +103,7 @@ pub const MAX_NOTIFICATIONS: usize = 64;
 pub const MAX_HOLDINGS: usize = 512;
 
 /// The maximum number of commands in a batch. 1,024: the backup needs about a millisecond, so a
-/// heartbeat or a probe never waits long. A server that is synced joins when the unsent commands
+/// heartbeat or a probe never waits long. A server that is synced joins when the remaining commands
 /// fit into one batch.
 pub const MAX_BATCH_COMMANDS: usize = 1_024;
 

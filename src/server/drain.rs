@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::Shared;
 use crate::service::{RoleName, ServerStatus};
@@ -32,16 +32,29 @@ const MAX_INTERVAL: Duration = Duration::from_secs(1);
 const LARGE_FLEET: u32 = 8_000;
 
 impl Shared {
-    /// Takes at most the drain timeout. Returns whether that has ended the wait for a sync.
-    pub(super) async fn drain(&self) -> bool {
+    /// Takes at most the drain timeout, and returns what is left of that.
+    pub(super) async fn drain(&self) -> Duration {
         let limit = self.timing.drain_timeout;
         let begun = Instant::now();
+        let left = || limit.saturating_sub(begun.elapsed());
         // Only a pair is asked, because its driver never blocks.
-        let may_sync = self.me.is_some() && !limit.is_zero();
-        let has_missed_sync = may_sync && timeout(limit, self.engine.await_sync()).await.is_err();
-        self.shed_clients(limit.saturating_sub(begun.elapsed()))
-            .await;
-        has_missed_sync
+        if self.me.is_some() && !limit.is_zero() {
+            let _ = timeout(limit, self.engine.await_sync()).await;
+        }
+        self.shed_clients(left()).await;
+        left()
+    }
+
+    /// Waits for the stop timeout. If this server has the only copy of some locks by then, as after
+    /// a stall of its peer, it also waits for the `rest` of the drain timeout.
+    pub(super) async fn stop_deadline(&self, rest: Duration) {
+        sleep(self.timing.stop_timeout).await;
+        if self.me.is_some() {
+            let status = self.engine.status().await;
+            if status.locks > 0 && (status.role == RoleName::Standalone || status.sync.is_some()) {
+                sleep(rest).await;
+            }
+        }
     }
 
     /// Marks the server as stopping. Sheds the connections of clients within `limit`, if there are

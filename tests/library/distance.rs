@@ -7,7 +7,7 @@ use futures::{StreamExt as _, stream};
 use lockservice::clerk::ServerReport;
 use lockservice::testkit::{Cluster, ClusterOptions, Faults, Pair, PairOptions};
 use lockservice::{Clerk, GuardState, ServerId, Timing};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 const SECOND: Duration = Duration::from_secs(1);
 const ROUND_TRIP: Duration = Duration::from_millis(125);
@@ -205,4 +205,23 @@ async fn a_primary_that_is_asked_to_stop_completes_its_sync_within_the_drain_tim
         pair.status(ServerId::B).await.map(|it| it.locks),
         Some(locks)
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sync_that_a_stall_causes_during_a_stop_gets_the_drain_timeout_too() {
+    let mut timing = Timing::default();
+    timing.drain_timeout = 25 * SECOND;
+    let (mut pair, locks) = resyncing(PairOptions::memory().timing(timing), 160).await;
+    // Its checkpoint waits for the backup, so the primary continues alone.
+    add_record(&pair.clerk().await, 0).await;
+    pair.wait_whole().await;
+    pair.stop(ServerId::B);
+    let begun = Instant::now();
+    let stalled = timeout(SECOND * 7 / 2, pair.terminate(ServerId::A)).await;
+    assert!(stalled.is_err(), "it waits for its peer");
+    pair.wake(ServerId::B);
+    pair.terminate(ServerId::A).await;
+    assert!(begun.elapsed() > timing.stop_timeout);
+    let status = pair.status(ServerId::B).await;
+    assert_eq!(status.map(|it| it.locks), Some(locks + 1));
 }

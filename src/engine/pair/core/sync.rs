@@ -84,7 +84,9 @@ impl<T> Core<T> {
             self.break_sync(now, SyncFailure::Overflow, effects);
             return false;
         }
-        let Some(mut queue) = sync.take_if(|queue| queue.has_nearly_caught_up()) else {
+        // A round takes up to two round trips, and a `peer_timeout` has at least eight.
+        let span = self.settings.peer_timeout / 2;
+        let Some(mut queue) = sync.take_if(|queue| queue.has_nearly_caught_up(now, span)) else {
             return false;
         };
         primary.view = primary.view.next(self.settings.me);
@@ -102,7 +104,7 @@ impl<T> Core<T> {
         true
     }
 
-    /// The queue of the sync that this server is sending.
+    /// The queue of the sync that this server is sending, until it makes the join.
     pub(super) fn outgoing_sync(&self) -> Option<&ReplicationQueue> {
         match &self.role {
             Role::Primary(primary) if !self.has_partner() => primary.queue(),
@@ -110,14 +112,21 @@ impl<T> Core<T> {
         }
     }
 
-    /// How far the sync is that this server sends or receives.
+    /// How far the sync is that this server sends or receives. It lasts until the peer has joined.
     pub(crate) fn sync_progress(&self) -> Option<SyncProgress> {
-        if let Role::Starting(starting) = &self.role {
-            let locks = starting.received_locks()?;
-            return Some(SyncProgress::Receiving { locks });
+        match &self.role {
+            Role::Starting(starting) => {
+                let locks = starting.received_locks()?;
+                Some(SyncProgress::Receiving { locks })
+            }
+            Role::Primary(primary) => {
+                let queue = primary.queue()?;
+                let percent = queue.part_sent(100);
+                let is_sync = !self.has_partner() || queue.has_join();
+                is_sync.then_some(SyncProgress::Sending { percent })
+            }
+            Role::Backup(_) | Role::Retired(_) => None,
         }
-        let percent = self.outgoing_sync()?.part_sent(100);
-        Some(SyncProgress::Sending { percent })
     }
 
     /// Routes a client's request, unless it must wait for the sync or for an earlier request.

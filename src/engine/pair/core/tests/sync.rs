@@ -9,11 +9,12 @@ use super::world::{Client, PEER_TIMEOUT, World, name};
 use super::{A, B};
 use crate::config::{Limits, MAX_UNACKED_COMMANDS, MIN_MEMORY};
 use crate::engine::garbage::Garbage;
+use crate::engine::pair::core::replication_queue::ReplicationQueue;
 use crate::engine::pair::core::sync_budget::SyncBudget;
 use crate::engine::pair::core::{Effect, Event, InStream, Input, Role, SyncFailure};
 use crate::machine::Command;
 use crate::service::{Answer, Request, RoleName, SyncProgress};
-use crate::types::{ServerId, Token, UnixTime};
+use crate::types::{Retention, ServerId, Token, UnixTime};
 
 fn small() -> Limits {
     Limits {
@@ -113,16 +114,16 @@ fn the_budget_is_half_the_queue_and_grows_with_the_snapshot_and_the_acknowledgem
     let mut budget = SyncBudget::default();
     budget.note_queued(&Command::Elapse {
         token: Token(1),
-        left: Default::default(),
+        left: Retention::ZERO,
     });
     assert_eq!(spend(&mut budget, &limits, 0), MAX_UNACKED_COMMANDS / 2);
     assert_eq!(spend(&mut budget, &limits, 4), MAX_UNACKED_COMMANDS / 4);
     (0..10).for_each(|_| budget.note_acked(&call));
     assert_eq!(spend(&mut budget, &limits, 4), 5);
 
-    let spent = spend(&mut SyncBudget::default(), &small(), 0) as u64;
+    let calls = spend(&mut SyncBudget::default(), &small(), 0) as u64;
     let half = small().unacked_bytes() / 2;
-    assert_eq!(spent, half.div_ceil(call.queued_bytes()));
+    assert_eq!(calls, half.div_ceil(call.queued_bytes()));
 }
 
 #[test]
@@ -188,7 +189,10 @@ fn the_core_frees_neither_end_of_a_broken_sync_nor_its_timers() {
     let Role::Primary(primary) = &world.core(A).role else {
         panic!("no primary");
     };
-    let stream = primary.queue().and_then(|it| it.stream()).expect("a sync");
+    let stream = primary
+        .queue()
+        .and_then(ReplicationQueue::stream)
+        .expect("a sync");
     let unsent = garbage(&world, A, Input::OutStreamClosed { stream });
     assert!(matches!(&unsent[..], [Garbage::Unsent(commands, Some(_))] if commands.len() == 1));
 

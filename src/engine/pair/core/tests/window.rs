@@ -1,5 +1,7 @@
 //! Several frames in flight, and the leader's own commands among them.
 
+use std::time::Duration;
+
 use super::sessions::{LEASE, TestSession, granted};
 use super::unplugged::{INSTANT, YES};
 use super::world::{Client, Envelope, Message, PEER_TIMEOUT, World};
@@ -118,22 +120,38 @@ fn the_view_is_made_after_the_last_chunk_and_the_pair_is_whole_after_the_join() 
         let has_chunk = world.wire.iter().any(is_chunk);
         assert_eq!(world.role(A) == RoleName::Standalone, has_chunk);
         assert!(joins(&world) == before && !world.status(A).in_sync);
+        assert!(world.core(A).awaits_sync());
         assert!(deliver_one(&mut world));
     }
     assert_eq!(joins(&world), before + 1);
     world.assert_whole(A);
 }
 
-#[test]
-fn commands_in_flight_do_not_keep_a_peer_from_joining() {
+/// Lets A catch up with a backlog in that `time`, while more calls arrive than fit into a batch.
+/// Returns whether it has made the join, with those calls unacknowledged.
+fn joins_after_round_of(time: Duration) -> bool {
     let (mut world, mut client) = syncing(World::new(), 1);
-    for number in 0..3 * MAX_BATCH_COMMANDS {
-        world.ask(A, client.lock(&number.to_string()));
-    }
-    world.run_to_rest_but(|it| !commands_of(it).is_empty());
+    let mut call = |world: &mut World| {
+        for _ in 0..2 * MAX_BATCH_COMMANDS {
+            world.ask(A, client.unlock("free"));
+        }
+    };
+    call(&mut world);
+    let until = world.machine(A).op();
+    world.run_but(time, |it| !commands_of(it).is_empty());
+    assert_eq!(world.role(A), RoleName::Standalone, "the link may be slow");
+    call(&mut world);
+    let is_later = |it: &Envelope| matches!(frame_of(it), Some(Frame::Forward { first_op, .. }) if *first_op > until);
+    world.run_to_rest_but(is_later);
     let unacknowledged: usize = world.wire.iter().map(|it| commands_of(it).len()).sum();
-    assert!(unacknowledged > 2 * MAX_BATCH_COMMANDS);
-    assert_eq!(world.role(A), RoleName::Primary);
+    assert!(unacknowledged > MAX_BATCH_COMMANDS);
+    world.role(A) == RoleName::Primary
+}
+
+#[test]
+fn commands_in_flight_keep_a_peer_from_joining_only_on_a_slow_link() {
+    assert!(joins_after_round_of(PEER_TIMEOUT / 2));
+    assert!(!joins_after_round_of(PEER_TIMEOUT / 2 + INSTANT));
 }
 
 #[test]

@@ -318,8 +318,7 @@ impl State {
                 Effect::Confirm { term, round } => {
                     self.members[member].confirms.push_back((term, round));
                 }
-                Effect::Report(_) => {}
-                Effect::Dispose(_) => {}
+                Effect::Report(_) | Effect::Dispose(_) => {}
                 Effect::ReportDivergence(leader) => panic!("{leader:?}"),
             }
         }
