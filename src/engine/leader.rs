@@ -69,7 +69,6 @@ pub(crate) use self::tests::Moments;
 pub(crate) use self::upkeep::MAX_UPKEEP_COMMANDS;
 pub(crate) use self::upkeep::UpkeepRoom;
 use self::watches::{Hold, Watches};
-use super::garbage::Garbage;
 use super::{Now, Via};
 use crate::config::Limits;
 use crate::machine::{Command, Machine, Outcome};
@@ -362,8 +361,8 @@ impl<T> Leader<T> {
     }
 
     /// Gives up the timers of all retentions, because this server no longer leads.
-    pub(crate) fn take_timers(&mut self) -> Garbage {
-        Garbage::Timers(std::mem::take(&mut self.retentions))
+    pub(crate) fn take_timers(&mut self) -> Retentions {
+        std::mem::take(&mut self.retentions)
     }
 
     /// Removes all polls and watches, because this server no longer leads.

@@ -83,10 +83,11 @@ impl<K: Hash + Eq + Clone, V: Clone> Shard<K, V> {
             stale: vec![false; len],
             len,
         };
-        *shard = Arc::new(Self {
+        let beside = Self {
             entries: Map::default(),
             frozen: Some(frozen),
-        });
+        };
+        *shard = beside.into();
         true
     }
 

@@ -141,7 +141,10 @@ fn joins_after_round_of(time: Duration) -> bool {
     world.run_but(time, |it| !commands_of(it).is_empty());
     assert_eq!(world.role(A), RoleName::Standalone, "the link may be slow");
     call(&mut world);
-    let is_later = |it: &Envelope| matches!(frame_of(it), Some(Frame::Forward { first_op, .. }) if *first_op > until);
+    let is_later = |it: &Envelope| match frame_of(it) {
+        Some(Frame::Forward { first_op, .. }) => *first_op > until,
+        _ => false,
+    };
     world.run_to_rest_but(is_later);
     let unacknowledged: usize = world.wire.iter().map(|it| commands_of(it).len()).sum();
     assert!(unacknowledged > MAX_BATCH_COMMANDS);
