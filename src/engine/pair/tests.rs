@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use futures::poll;
 use tempfile::NamedTempFile;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tracing::Dispatch;
 use tracing::subscriber::{DefaultGuard, set_default};
 
@@ -57,38 +58,36 @@ pub(super) fn config(metrics: Arc<Metrics>) -> PairConfig {
     }
 }
 
-fn start_alone(metrics: Arc<Metrics>) -> PairHandle {
-    let (pair, running, _locating) = PairHandle::new(&config(metrics));
-    tokio::spawn(running);
-    pair
-}
-
 #[tokio::test]
 async fn connections_learn_of_a_new_cluster_before_it_answers_a_client() {
-    let pair = start_alone(Arc::default());
+    let (pair, running, _locating) = PairHandle::new(&config(Arc::default()));
+    tokio::spawn(running);
     let joined = async { while pair.requests().status().await.cluster.is_none() {} };
     timeout(Duration::from_mins(1), joined).await.unwrap();
     assert!(pair.cluster().borrow().is_some());
 }
 
-/// The client asks without a pause, so its session opens in the round that forms the state.
-#[tokio::test]
-async fn the_history_of_a_new_state_begins_before_its_first_client() {
+#[tokio::test(start_paused = true)]
+async fn the_history_of_a_new_state_begins_before_a_client_of_the_same_round() {
     let log = Log::keep();
     let metrics = Arc::new(Metrics::default());
     metrics.grant_log.set(drop).unwrap();
-    let pair = start_alone(metrics);
+    let (pair, running, _locating) = PairHandle::new(&config(metrics));
+    let mut running = Box::pin(running);
+    // The driver is held up as soon as the refusal of its probe is in its inbox.
+    while pair.peers.0.capacity() == INBOX {
+        assert!(poll!(&mut running).is_pending());
+        sleep(Duration::from_millis(1)).await;
+    }
     let client = ClientId::from_u128(1);
-    let open = async || {
-        let request = Request::OpenSession {
-            client,
-            terms: None,
-        };
-        pair.requests().relayed(vec![request]).await[0].is_ok()
-    };
-    let opened = async { while !open().await {} };
-    timeout(Duration::from_mins(1), opened).await.unwrap();
-    pair.requests().status().await;
+    let terms = None;
+    let opened = pair
+        .requests()
+        .relayed(vec![Request::OpenSession { client, terms }]);
+    tokio::spawn(running);
+    assert!(opened.await[0].is_ok());
+    // The paused clock advances only when the driver has ended its round.
+    sleep(Duration::from_millis(1)).await;
     let log = log.text();
     assert!(log.contains("standalone") && !log.contains("gap"), "{log}");
 }
