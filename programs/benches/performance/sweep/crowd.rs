@@ -140,7 +140,7 @@ fn acquire(id: CallId, name: &str, mode: LockMode) -> Request {
     Request::Acquire { id, name, options }
 }
 
-/// Renews at the first server that answers, which relays if it does not lead.
+/// Renews at the first server that is ready, which relays if it does not lead.
 async fn renew(
     network: Arc<dyn Network>,
     addresses: Vec<Addr>,
@@ -152,12 +152,20 @@ async fn renew(
         sleep(lease / RENEWALS_IN_LEASE).await;
         for address in &addresses {
             if let Some(server) = connect(&*network, address).await
+                && is_ready(&server).await
                 && let Some(_) = ask_all(&server, sessions.iter().map(keep_alive).collect()).await
             {
                 break;
             }
         }
     }
+}
+
+/// A server that is being synced refuses every renewal, and may do so for longer than a lease.
+async fn is_ready(server: &LockServiceClient) -> bool {
+    let read = vec![Request::CheckRecords];
+    let answers = server.batch(without_deadline(), read).await;
+    answers.is_ok_and(|it| it.0.iter().all(Result::is_ok))
 }
 
 async fn connect_to_leader(deployment: &Deployment) -> LockServiceClient {

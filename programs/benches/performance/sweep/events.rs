@@ -48,6 +48,9 @@ const RECORD_WEIGHT: usize = 3;
 
 const LONGEST_NAME: usize = 1_024;
 
+/// How many locks of the caller, and of an import that was cut off, may end during the events.
+const SLACK: u64 = 1_000;
+
 /// For how long `lockc` imports or lists at distant servers. It could take hours there, with the
 /// same steps throughout.
 const DISTANT_BULK_TIME: Duration = Duration::from_secs(5);
@@ -247,6 +250,8 @@ impl Scene<'_, '_> {
 
     async fn list_and_change_leaders(&mut self) {
         self.measure_bulk("listing", ["ls"]).await;
+        let entries = |it: ServerStatus| it.locks + it.waiters;
+        let before = entries(self.deployment.leader().await.1);
         let is_cluster = self.run.engine == Engine::Cluster;
         if is_cluster {
             let (leader, _) = self.deployment.leader().await;
@@ -267,6 +272,9 @@ impl Scene<'_, '_> {
             self.measure("restart", u64::from(!is_cluster), restart)
                 .await;
         }
+        let after = entries(self.deployment.leader().await.1);
+        let has_shrunk = after + SLACK < before;
+        assert!(!has_shrunk, "the figures are of a smaller state: {after}");
     }
 
     /// Measures an event, which needs the `expected` number of new terms or views.
