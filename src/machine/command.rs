@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{BreakNote, CLOCK_TOKENS_VERSION, footprint};
+use crate::config::MAX_BATCH_COMMANDS;
 use crate::service::{
     AcquireAttributes, AcquireOptions, Acquired, CallId, Refusal, SessionTerms, Verb,
 };
@@ -210,6 +211,17 @@ impl Command {
     /// Whether a leader proposes it because a timer is due.
     pub(crate) const fn is_upkeep(&self) -> bool {
         matches!(self, Self::Expire { .. } | Self::Elapse { .. })
+    }
+
+    /// How many of the first `commands` go into a batch of `limit` bytes. The first always does.
+    pub(crate) fn batch_length<'a>(commands: impl Iterator<Item = &'a Self>, limit: usize) -> usize {
+        let mut bytes = 0;
+        let fits = |command: &&Self| {
+            let is_first = bytes == 0;
+            bytes += command.max_encoded_bytes();
+            is_first || bytes <= limit
+        };
+        commands.take(MAX_BATCH_COMMANDS).take_while(fits).count()
     }
 
     /// An upper bound of its size on the wire, in bytes, that is cheap to compute.

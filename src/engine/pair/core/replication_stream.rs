@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 
 use super::{FrameNumber, Now, OutStream};
-use crate::config::MAX_BATCH_COMMANDS;
 use crate::engine::pair::protocol::Frame;
 use crate::machine::{Command, Machine, Snapshot};
 use crate::types::{OpNumber, View};
@@ -97,7 +96,7 @@ impl ReplicationStream {
         };
         let unsent = usize::try_from(self.sent.0 - acked.0).ok()?;
         let ready = usize::try_from(until.0 - acked.0).ok()?;
-        let length = batch_length(queue.range(unsent..ready), limit);
+        let length = Command::batch_length(queue.range(unsent..ready), limit);
         let is_full = unsent + length < ready;
         if length == 0 || !is_full && !self.payloads.is_empty() {
             return None;
@@ -137,17 +136,4 @@ impl ReplicationStream {
             digest: (acked == machine.op()).then(|| machine.digest()),
         }
     }
-}
-
-/// The length of the longest prefix that fits into `limit` bytes, but at least one command.
-fn batch_length<'a>(commands: impl Iterator<Item = &'a Command>, limit: usize) -> usize {
-    let mut bytes = 0;
-    commands
-        .take(MAX_BATCH_COMMANDS)
-        .take_while(|command| {
-            let is_first = bytes == 0;
-            bytes += command.max_encoded_bytes();
-            is_first || bytes <= limit
-        })
-        .count()
 }

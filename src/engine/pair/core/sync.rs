@@ -30,7 +30,7 @@ impl<T> Core<T> {
         };
         primary.machine.give_tokens_above(peer.highest);
         let op = primary.machine.op();
-        *sync = Some(ReplicationQueue::new(op));
+        *sync = Some(ReplicationQueue::after_snapshot(op));
         primary.peer_highest = Some(peer.highest);
         self.detector.end_probe();
         if let Some(dropped) = peer.dropped
