@@ -9,7 +9,8 @@ use rustix::process::{Resource, getrlimit};
 
 use super::death::SignalDeath;
 use super::escape::escaped;
-use super::output::{self, stderr};
+use super::output::{self, Unwritten, stderr};
+use super::signals::{StopSignal, leave_to_main_thread};
 use super::usage::legible;
 
 /// The minimum number of file descriptors that a program needs.
@@ -54,6 +55,37 @@ impl Exit {
             Self::Code(code) => code,
             Self::Signal(death) => death.code(),
         }
+    }
+}
+
+/// The exit code of an interrupted program, by the convention of shells.
+impl From<StopSignal> for Exit {
+    fn from(signal: StopSignal) -> Self {
+        Self::Code(u8::try_from(128 + signal.number()).unwrap_or(u8::MAX))
+    }
+}
+
+impl Unwritten {
+    /// Returns how `program` ends if it has changed nothing: as `usual` if the reader has gone, as
+    /// nobody misses the answer then.
+    pub(crate) fn end(&self, program: &str, usual: Exit) -> Exit {
+        match self {
+            Self::ReaderGone => usual,
+            Self::Failed(_) | Self::Json(_) => {
+                complain(program, &format!("cannot write the answer: {self}"));
+                Exit::Unwritten
+            }
+        }
+    }
+
+    /// Returns how `program` ends if it has changed something. Reports the change, `what`, on
+    /// stderr, because the caller has not learnt of it.
+    pub(crate) fn end_after(&self, program: &str, what: &str) -> Exit {
+        complain(
+            program,
+            &format!("{what}, but the answer could not be written: {self}"),
+        );
+        Exit::Unwritten
     }
 }
 
@@ -132,7 +164,7 @@ pub(super) fn block_on(name: &str, program: impl Future<Output = Exit>) -> Exit 
     }
     match tokio::runtime::Builder::new_current_thread()
         .enable_all()
-        .on_thread_start(crate::signals::leave_to_main_thread)
+        .on_thread_start(leave_to_main_thread)
         .build()
     {
         Ok(runtime) => {

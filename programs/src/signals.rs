@@ -9,7 +9,6 @@ use nix::sys::signal::{SigSet, Signal as NixSignal};
 use rustix::process::Signal;
 use tokio::signal::unix::{self, SignalKind, signal};
 
-use super::exit::Exit;
 use super::platform;
 
 /// The signals that people send to a program, and that end it unless it catches them.
@@ -62,9 +61,8 @@ impl Signals {
 pub(super) struct StopSignal(Signal);
 
 impl StopSignal {
-    /// The exit code of an interrupted program, by the convention of shells.
-    pub(super) fn exit(self) -> Exit {
-        Exit::Code(u8::try_from(128 + self.0.as_raw()).unwrap_or(u8::MAX))
+    pub(super) const fn number(self) -> i32 {
+        self.0.as_raw()
     }
 }
 

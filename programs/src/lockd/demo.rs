@@ -35,7 +35,7 @@ async fn run_until_signal() -> Result<Exit, Failure> {
     let print = async |line: String| answer::write(line).await.map_err(Failure::Unwritten);
     tokio::select! {
         biased;
-        signal = signals.next() => Ok(signal.exit()),
+        signal = signals.next() => Ok(signal.into()),
         ended = scenario::run(print) => ended.map(|()| Exit::Yes),
     }
 }

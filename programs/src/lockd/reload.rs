@@ -64,15 +64,17 @@ impl TrustFiles {
     }
 
     /// Reads all files again, from now on with `crl` if there is one. Returns whether their
-    /// contents have changed. If one file cannot be used, nothing is applied.
-    fn reload(&self, crl: Option<PathBuf>) -> Result<bool, ReloadError> {
+    /// contents have changed, and the warnings about the policy. If one file cannot be used, nothing
+    /// is applied.
+    fn reload(&self, crl: Option<PathBuf>) -> Result<(bool, Vec<String>), ReloadError> {
         let access = self.access.as_ref();
-        let policy = access.map(AccessFile::read).transpose()?;
+        let read = access.map(AccessFile::read).transpose()?;
         let tls = self.tls.as_ref();
         let mut has_changed = tls.map_or(Ok(false), |it| it.reload_with_crl(crl))?;
-        if let Some((file, policy)) = access.zip(policy) {
-            has_changed |= file.access.replace(policy);
-        }
-        Ok(has_changed)
+        let Some((file, read)) = access.zip(read) else {
+            return Ok((has_changed, Vec::new()));
+        };
+        has_changed |= file.access.replace(read.policy);
+        Ok((has_changed, read.warnings))
     }
 }

@@ -1,4 +1,4 @@
-//! Writes answers to stdout, and decides how a program ends if it cannot.
+//! Writes answers to stdout.
 //!
 //! A thread writes each answer, because it may have to wait for the reader, such as a pager. Leases
 //! are renewed and signals are handled meanwhile.
@@ -9,7 +9,6 @@ use std::io;
 use tokio::task::spawn_blocking;
 
 use super::write::{wait_for_end, write_all};
-use crate::exit::{Exit, complain};
 
 /// Why an answer was not written.
 #[derive(Debug, thiserror::Error)]
@@ -29,30 +28,6 @@ impl From<io::Error> for Unwritten {
             io::ErrorKind::BrokenPipe => Self::ReaderGone,
             _ => Self::Failed(error),
         }
-    }
-}
-
-impl Unwritten {
-    /// Returns how `program` ends if it has changed nothing: as `usual` if the reader has gone, as
-    /// nobody misses the answer then.
-    pub(crate) fn end(&self, program: &str, usual: Exit) -> Exit {
-        match self {
-            Self::ReaderGone => usual,
-            Self::Failed(_) | Self::Json(_) => {
-                complain(program, &format!("cannot write the answer: {self}"));
-                Exit::Unwritten
-            }
-        }
-    }
-
-    /// Returns how `program` ends if it has changed something. Reports the change, `what`, on
-    /// stderr, because the caller has not learnt of it.
-    pub(crate) fn end_after(&self, program: &str, what: &str) -> Exit {
-        complain(
-            program,
-            &format!("{what}, but the answer could not be written: {self}"),
-        );
-        Exit::Unwritten
     }
 }
 

@@ -7,6 +7,7 @@ use std::thread::Builder;
 use nix::sys::signal::{SigSet, Signal};
 
 use super::queue::Queue;
+use crate::signals::leave_to_main_thread;
 
 /// The queue of such a thread. It is set once the thread runs.
 pub(super) struct WriterThread(OnceLock<Arc<Queue>>);
@@ -37,7 +38,7 @@ impl WriterThread {
             // SIGXFSZ is blocked, so that a write beyond `ulimit -f` fails and does not kill the
             // process.
             let _ = SigSet::from(Signal::SIGXFSZ).thread_block();
-            crate::signals::leave_to_main_thread();
+            leave_to_main_thread();
             loop {
                 write_next(&lines);
             }
