@@ -30,6 +30,7 @@ RUN_AS_ROOT=(
     work_that_lockc_may_not_signal_is_named_and_keeps_the_lock
     a_run_whose_group_is_outside_its_pid_namespace_leaves_the_terminal_alone
     a_shell_in_a_pid_namespace_suspends_a_run
+    a_daemon_with_the_number_of_a_former_session_is_spared
     the_line_for_sudo_keeps_the_servers_and_runs_the_job_as_its_user
 )
 

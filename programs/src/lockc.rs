@@ -206,7 +206,7 @@ async fn shell(client: LazyClient) -> Exit {
     let execute = async |command| executor.execute(command).await;
     let exit = tokio::select! {
         biased;
-        signal = signals.next() => signal.exit(),
+        signal = signals.next() => signal.into(),
         ended = shell::run(input, answer::write, execute) => match ended {
             Ok(()) => executor.exit(),
             Err(ShellError::Output(unwritten)) => unwritten.end("lockc", executor.exit()),

@@ -125,15 +125,16 @@ pub(crate) fn session(process: Option<Pid>) -> Option<i32> {
     Some(session.as_raw())
 }
 
-fn nix_pid(process: Pid) -> nix::unistd::Pid {
+pub(crate) fn nix_pid(process: Pid) -> nix::unistd::Pid {
     nix::unistd::Pid::from_raw(process.as_raw_pid())
 }
 
-/// Calls `start` with all signals blocked, so that the threads that it starts handle none.
-pub(crate) fn without_signals(start: impl FnOnce()) -> io::Result<()> {
+/// Calls `start` with all signals blocked, so that what it starts handles none.
+pub(crate) fn without_signals<T>(start: impl FnOnce() -> T) -> io::Result<T> {
     let before = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
-    start();
-    Ok(before.thread_set_mask()?)
+    let started = start();
+    before.thread_set_mask()?;
+    Ok(started)
 }
 
 /// Returns those of `signals` that this process does not ignore. Only with [`procfs`] is the

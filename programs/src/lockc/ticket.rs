@@ -132,7 +132,7 @@ async fn connect_and_acquire(
     let mut untold = None;
     let exit = tokio::select! {
         biased;
-        signal = signals.next() => Ok(signal.exit()),
+        signal = signals.next() => Ok(signal.into()),
         exit = acquire_and_print(&clerk, options, &mut untold) => exit,
     };
     // The lease may be long, so the cleanup waits through a failover to release the lock, unless

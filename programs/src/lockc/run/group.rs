@@ -1,11 +1,11 @@
-//! The process group of a command. It is signalled as a whole, and must have ended before the lock
+//! The process groups of a job. Each is signalled as a whole, and must have ended before the lock
 //! is released.
 //!
 //! A process that has ended stays in its group until its parent waits for it, and a parent outside
 //! the group may never do so. Such a zombie does nothing, so it counts as ended. Without
 //! `/proc` it cannot be told from a running process, and the lock stays held until it is reaped.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process_group};
@@ -33,9 +33,13 @@ impl Group {
         self.0
     }
 
+    pub(super) const fn number(self) -> i32 {
+        self.0.as_raw_pid()
+    }
+
     /// Signals every process of the group, as far as this process may.
     pub(super) fn send(self, signal: Signal) {
-        // An error may mean that the group is empty, which `Members` checks separately.
+        // An error may mean that the group is empty, which `Groups` checks separately.
         let _ = kill_process_group(self.0, signal);
     }
 
@@ -72,8 +76,14 @@ impl Group {
 
     /// Lists the processes of the group that have not ended.
     pub(super) fn running(self) -> Table {
-        let members = process::list_group(self.0);
+        let members = process::list_groups(|number| number == self.number());
         members.filter(|(_, it)| !it.is_zombie).collect()
+    }
+
+    /// Whether no member runs, or was about to. A listing is not atomic: one member may wake another
+    /// that was read before it. So there are two.
+    pub(super) fn is_at_rest(self) -> bool {
+        (0..2).all(|_| !self.running().values().any(|it| it.is_busy))
     }
 
     /// Whether the group has no process, not even a zombie.
@@ -82,96 +92,149 @@ impl Group {
     }
 }
 
-/// The processes of a group that is about to end.
+/// Groups that are not known to have ended. The number of an ended group may be reused.
 #[derive(Debug)]
-pub(super) struct Members {
-    group: Group,
-    /// Members that were running at the last check. Checking them is cheaper than listing all
-    /// processes.
-    known: Vec<Pid>,
+pub(super) struct Groups {
+    /// For the number of each group, how many nested runs are above it.
+    depths: BTreeMap<i32, usize>,
+    /// Members that were running at the last listing. One that still runs saves the next listing.
+    running: Vec<Pid>,
 }
 
-impl Members {
-    pub(super) const fn of(group: Group) -> Self {
+impl Groups {
+    pub(super) fn of(group: Group) -> Self {
         Self {
-            group,
-            known: Vec::new(),
+            depths: BTreeMap::from([(group.number(), 0)]),
+            running: Vec::new(),
         }
     }
 
-    pub(super) const fn group(&self) -> Group {
-        self.group
+    /// Adds the groups that are not known yet, with their depths. Returns whether there were any.
+    pub(super) fn add(&mut self, found: impl IntoIterator<Item = (i32, usize)>) -> bool {
+        let before = self.depths.len();
+        for (number, depth) in found {
+            self.depths.entry(number).or_insert(depth);
+        }
+        self.depths.len() > before
     }
 
-    /// Whether no member is running any more. May send SIGKILL, so call it only if the rest of the
-    /// group may be killed.
-    pub(super) fn have_ended(&mut self) -> bool {
-        if self.group.is_empty() {
+    /// The number of nested runs above the group with this number, if it is one of these.
+    pub(super) fn depth(&self, number: i32) -> Option<usize> {
+        self.depths.get(&number).copied()
+    }
+
+    pub(super) fn has(&self, number: i32) -> bool {
+        self.depths.contains_key(&number)
+    }
+
+    /// Each group with its depth.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (Group, usize)> {
+        let depths = self.depths.iter();
+        depths.filter_map(|(number, depth)| Some((Group::from_raw(*number)?, *depth)))
+    }
+
+    /// Whether no member is running any more. It gives up, and returns false, once `has_time` does.
+    /// May send SIGKILL, so call it only if the rest of each group may be killed.
+    pub(super) fn have_ended(&mut self, has_time: impl Fn() -> bool) -> bool {
+        let is_empty = |number| Group::from_raw(number).is_none_or(Group::is_empty);
+        self.depths.retain(|number, _| !is_empty(*number));
+        if self.depths.is_empty() {
             return true;
         }
-        while let Some(pid) = self.known.pop() {
-            if Process::read(pid).is_some_and(|process| self.runs(&process)) {
-                self.known.push(pid);
+        while let Some(&pid) = self.running.last() {
+            let runs = |it: Process| !it.is_zombie && self.has(it.group);
+            if !has_time() || Process::read(pid).is_some_and(runs) {
                 return false;
             }
+            self.running.pop();
         }
-        if !self.only_zombies_are_seen() {
+        let ended = self.with_only_zombies(&has_time);
+        if ended.is_empty() {
             return false;
         }
         // The listing may have missed a process that was forked while it ran. A killed process
         // cannot fork, so a second listing after SIGKILL is complete.
-        self.group.send(Signal::KILL);
-        self.only_zombies_are_seen()
-    }
-
-    /// Lists the running members. Returns true if there are only zombies; false also if all members
-    /// are hidden.
-    fn only_zombies_are_seen(&mut self) -> bool {
-        let mut any = false;
-        self.known.clear();
-        for (pid, process) in process::list_group(self.group.leader()) {
-            any = true;
-            if self.runs(&process) {
-                self.known.push(pid);
-            }
+        for group in ended.iter().copied().filter_map(Group::from_raw) {
+            group.send(Signal::KILL);
         }
-        any && self.known.is_empty()
+        for number in self.with_only_zombies(&has_time).intersection(&ended) {
+            self.depths.remove(number);
+        }
+        self.depths.is_empty()
     }
 
-    const fn runs(&self, process: &Process) -> bool {
-        process.group == self.group.leader().as_raw_pid() && !process.is_zombie
+    /// Lists the members. Returns the groups of which some are visible, and all those are zombies.
+    fn with_only_zombies(&mut self, has_time: impl Fn() -> bool) -> BTreeSet<i32> {
+        let members = process::list_groups(|number| self.has(number));
+        let (zombies, running): (Vec<_>, Vec<_>) = members
+            .take_while(|_| has_time())
+            .partition(|(_, it)| it.is_zombie);
+        if !has_time() {
+            return BTreeSet::new();
+        }
+        let mut ended: BTreeSet<_> = zombies.iter().map(|(_, it)| it.group).collect();
+        for (_, process) in &running {
+            ended.remove(&process.group);
+        }
+        self.running = running.into_iter().map(|(pid, _)| pid).collect();
+        ended
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
     use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
-    use std::process::Command;
+    use std::process::{Child, Command};
 
     use rustix::process::{WaitId, WaitIdOptions, waitid};
 
     use super::*;
 
+    fn sleeper() -> (Child, Group) {
+        let child = Command::new("sleep").arg("1000").process_group(0).spawn();
+        let child = child.expect("there is a sleep");
+        let group = Group::led_by(Pid::from_child(&child));
+        (child, group)
+    }
+
+    fn await_zombie(group: Group) {
+        let ended = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        waitid(WaitId::Pid(group.leader()), ended).expect("it ends");
+    }
+
     #[test]
     #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
     fn the_members_have_ended_when_only_a_zombie_is_left() {
-        let mut child = Command::new("sleep")
-            .arg("1000")
-            .process_group(0)
-            .spawn()
-            .expect("there is a sleep");
-        let leader = Pid::from_child(&child);
-        let group = Group::led_by(leader);
-        let mut members = Members::of(group);
-        assert!(!members.have_ended() && !members.have_ended());
+        let (mut child, group) = sleeper();
+        let mut groups = Groups::of(group);
+        assert!(!groups.have_ended(|| true) && !groups.have_ended(|| true));
         group.send(Signal::STOP);
         group.terminate();
-        let ended = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
-        waitid(WaitId::Pid(leader), ended).expect("it ends, though it was stopped");
+        await_zombie(group);
         assert!(!group.is_empty(), "nobody has waited for it");
-        assert!(members.have_ended(), "{members:?}");
+        assert!(!groups.have_ended(|| false), "it had no time to look");
+        assert!(groups.have_ended(|| true), "{groups:?}");
         let status = child.wait().expect("it has ended");
         assert_eq!(status.signal(), Some(Signal::TERM.as_raw()));
-        assert!(group.is_empty() && members.have_ended());
+        assert!(group.is_empty() && Groups::of(group).have_ended(|| false));
+    }
+
+    #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
+    fn a_listing_that_runs_out_of_time_kills_no_group_beside_a_zombie() {
+        let (mut leader, group) = sleeper();
+        let mut member = Command::new("sleep");
+        let member = member.arg("1000").process_group(group.number()).spawn();
+        let mut member = member.expect("there is a sleep");
+        leader.kill().expect("it runs");
+        await_zombie(group);
+        let reads = Cell::new(0);
+        let has_ended = Groups::of(group).have_ended(|| reads.replace(reads.get() + 1) == 0);
+        group.terminate();
+        let status = member.wait().expect("it ends");
+        leader.wait().expect("it has ended");
+        assert!(!has_ended);
+        assert_eq!(status.signal(), Some(Signal::TERM.as_raw()));
     }
 }

@@ -17,7 +17,7 @@ use std::{fmt, mem};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, getpid, test_kill_process};
 
-use super::group::{Group, Members};
+use super::group::{Group, Groups};
 use super::process::{self, Process, Table, WATCHDOG, lineage, supervisors};
 use super::unix_session::UnixSession;
 use crate::lockc::nesting;
@@ -85,7 +85,7 @@ impl Origin {
     fn groups(
         &self,
         table: &Table,
-        sessions: &[i32],
+        sessions: &HashSet<i32>,
         is_known: impl Fn(Pid, &Process) -> bool,
     ) -> BTreeMap<i32, usize> {
         let is_watchdog = |process: &Process| process.name == WATCHDOG;
@@ -136,11 +136,7 @@ impl fmt::Display for Origin {
 pub(super) struct Job {
     origin: Origin,
     reach: Reach,
-    /// The groups that are not known to have ended. The id of an ended group may be reused.
-    groups: Vec<Members>,
-    /// The subset of `groups` that a nested `lockc run` supervises, each with the number of nested
-    /// runs above it.
-    nested: Vec<(Group, usize)>,
+    groups: Groups,
     /// The sessions that the job is known to have started.
     sessions: Vec<UnixSession>,
     /// The sessions that have no SIGTERM from this process, as their parents may pass theirs on.
@@ -158,8 +154,7 @@ impl Job {
         Self {
             origin,
             reach: Reach::OwnGroup,
-            groups: vec![Members::of(origin.group)],
-            nested: Vec::new(),
+            groups: Groups::of(origin.group),
             sessions: Vec::new(),
             unasked: Vec::new(),
             has_searched: false,
@@ -173,13 +168,7 @@ impl Job {
     }
 
     pub(super) fn has(&self, group: Group) -> bool {
-        self.groups.iter().any(|members| members.group() == group)
-    }
-
-    /// The number of nested runs above `group`.
-    fn depth(&self, group: Group) -> usize {
-        let nested = self.nested.iter().find(|(it, _)| *it == group);
-        nested.map_or(0, |(_, depth)| *depth)
+        self.groups.has(group.number())
     }
 
     /// From now on, the job has at least the groups within `reach`.
@@ -214,6 +203,11 @@ impl Job {
         &self.sessions
     }
 
+    /// Forgets the sessions that are not `occupied`.
+    pub(super) fn forget_empty_sessions(&mut self, occupied: &HashSet<i32>) {
+        self.sessions.retain(|it| occupied.contains(&it.number()));
+    }
+
     /// Asks the groups within `reach` to end. A nested `lockc run` asks its own command, which
     /// might take a second SIGTERM as an order to skip its cleanup. So may the parent of a session,
     /// as su(1) does: see [`ask_orphans`](Self::ask_orphans). Calls `tell` with the job's sessions
@@ -226,11 +220,11 @@ impl Job {
         tell(&self.sessions);
         self.unasked.clone_from(&self.sessions);
         self.unasked.retain(|it| it.may_be_told);
-        let unasked = self.groups_of(&self.unasked);
-        for group in self.groups.iter().map(Members::group) {
+        let unasked = groups_of(&self.unasked, self.list());
+        for (group, depth) in self.groups.iter() {
             if group == self.origin.group && !self.asked.is_empty() {
                 group.terminate_except(&self.asked);
-            } else if self.depth(group) == 0 && !unasked.contains(&group.leader().as_raw_pid()) {
+            } else if depth == 0 && !unasked.contains(&group.number()) {
                 group.terminate();
             }
         }
@@ -238,32 +232,26 @@ impl Job {
 
     /// Asks the sessions to end that [`terminate`](Self::terminate) has left to their parents, if
     /// those have gone. Nothing shows whether a parent has passed its signal on, so call this late.
-    pub(super) fn ask_orphans(&mut self) {
-        let is_of_job = |pid| {
-            let group = Process::read(pid).and_then(|it| Group::from_raw(it.group));
-            group.is_some_and(|it| self.has(it))
-        };
+    /// It gives up once `has_time` returns false.
+    pub(super) fn ask_orphans(&mut self, has_time: impl Fn() -> bool) {
+        if self.unasked.is_empty() {
+            return;
+        }
+        let table: Table = self.list().take_while(|_| has_time()).collect();
+        if !has_time() {
+            return;
+        }
+        let is_of_job = |parent: &Process| self.groups.has(parent.group);
         let (waiting, orphans): (Vec<_>, Vec<_>) = self
             .unasked
             .iter()
-            .partition(|it| it.parent().is_some_and(is_of_job));
+            .partition(|it| it.parent(&table).is_some_and(is_of_job));
         self.unasked = waiting;
-        let groups = self
-            .groups_of(&orphans)
-            .into_iter()
-            .filter_map(Group::from_raw);
-        for group in groups.filter(|it| self.has(*it) && self.depth(*it) == 0) {
-            group.terminate();
-        }
-    }
-
-    fn groups_of(&self, sessions: &[UnixSession]) -> HashSet<i32> {
-        if sessions.is_empty() {
-            return HashSet::new();
-        }
-        let is_member = |it: &Process| sessions.iter().any(|of| of.number() == it.session);
-        let members = self.list().filter(|(_, it)| is_member(it));
-        members.map(|(_, it)| it.group).collect()
+        let groups = groups_of(&orphans, table).into_iter();
+        let groups = groups.filter(|it| self.groups.depth(*it) == Some(0));
+        groups
+            .filter_map(Group::from_raw)
+            .for_each(Group::terminate);
     }
 
     /// Tells the job, once, that its lock ends. Unless that `is_announced`, no process is spared:
@@ -297,20 +285,25 @@ impl Job {
     /// Returns the groups, with each command before the nested `lockc run` that supervises it. If
     /// that run died first, its watchdog would send the command a second SIGTERM.
     fn innermost_first(&self) -> Vec<Group> {
-        let mut groups: Vec<_> = self.groups.iter().map(Members::group).collect();
-        groups.sort_by_key(|group| Reverse(self.depth(*group)));
-        groups
+        let mut groups: Vec<_> = self.groups.iter().collect();
+        groups.sort_by_key(|(_, depth)| Reverse(*depth));
+        groups.into_iter().map(|(group, _)| group).collect()
     }
 
     /// Whether no process of the job is running any more. Call it only if the job may be killed.
     pub(super) fn has_ended(&mut self) -> bool {
-        self.groups.retain_mut(|members| !members.have_ended());
-        self.groups.is_empty() && !self.find_groups()
+        self.has_ended_while(|| true)
+    }
+
+    /// The same, but it gives up once `has_time` returns false, so that it delays no SIGKILL.
+    pub(super) fn has_ended_while(&mut self, has_time: impl Fn() -> bool) -> bool {
+        self.groups.have_ended(has_time) && !self.find_groups()
     }
 
     /// Lists the running processes of the job's `wanted` groups.
     pub(super) fn processes(&self, wanted: impl Fn(Group) -> bool) -> Vec<(Pid, Process)> {
-        let is_listed = |group| self.has(group) && self.depth(group) == 0 && wanted(group);
+        let is_listed =
+            |group: Group| self.groups.depth(group.number()) == Some(0) && wanted(group);
         self.running_in(is_listed).collect()
     }
 
@@ -330,7 +323,7 @@ impl Job {
         }
         self.has_searched = true;
         let found = self.search();
-        self.add_groups(found)
+        self.groups.add(found)
     }
 
     /// Notes the sessions that the job has started. Returns the groups that it has in all sessions,
@@ -366,15 +359,15 @@ impl Job {
         let needs_variable = is_watchdog || self.origin.has_inherited_children;
         let started = self.session_numbers();
         let is_known = |pid, process: &Process| {
-            Group::from_raw(process.group).is_some_and(|group| self.has(group))
+            self.groups.has(process.group)
                 || started.contains(&process.session)
                 || (needs_variable && process::has_variable(pid, &variable))
         };
-        let sessions = [&[this.session], &started[..]].concat();
+        let sessions = started.iter().copied().chain([this.session]).collect();
         self.origin.groups(table, &sessions, is_known)
     }
 
-    fn session_numbers(&self) -> Vec<i32> {
+    fn session_numbers(&self) -> HashSet<i32> {
         self.sessions.iter().map(|it| it.number()).collect()
     }
 
@@ -389,18 +382,20 @@ impl Job {
         self.list()
             .filter(move |(_, it)| !it.is_zombie && is_wanted(it))
     }
+}
 
-    /// Adds the groups that are not known yet, with their depths. Returns whether there were any.
-    fn add_groups(&mut self, found: impl IntoIterator<Item = (i32, usize)>) -> bool {
-        let before = self.groups.len();
-        for (number, depth) in found {
-            if let Some(group) = Group::from_raw(number).filter(|group| !self.has(*group)) {
-                self.groups.push(Members::of(group));
-                self.nested.extend((depth > 0).then_some((group, depth)));
-            }
-        }
-        self.groups.len() > before
+/// Returns the groups that these `processes` have in `sessions`. Without a session it reads none.
+fn groups_of(
+    sessions: &[UnixSession],
+    processes: impl IntoIterator<Item = (Pid, Process)>,
+) -> HashSet<i32> {
+    if sessions.is_empty() {
+        return HashSet::new();
     }
+    let numbers: HashSet<_> = sessions.iter().map(|it| it.number()).collect();
+    let processes = processes.into_iter().map(|(_, it)| it);
+    let members = processes.filter(|it| numbers.contains(&it.session));
+    members.map(|it| it.group).collect()
 }
 
 #[cfg(test)]
@@ -427,7 +422,8 @@ mod tests {
         };
         let origin = Origin::parse("20 10 2 0 false").expect("an origin");
         let is_marked = |pid: Pid, _: &Process| marked.contains(&pid.as_raw_pid());
-        let groups = origin.groups(&rows.iter().map(process).collect(), &[SESSION], is_marked);
+        let table = rows.iter().map(process).collect();
+        let groups = origin.groups(&table, &[SESSION].into(), is_marked);
         groups.into_iter().collect()
     }
 
@@ -464,7 +460,7 @@ mod tests {
             [24, 22, 24, SESSION, 3], // the command of the third run
         ];
         let mut job = Job::new(Origin::parse("20 10 2 0 false").expect("an origin"));
-        job.add_groups(groups(&rows, &[21, 23], &[]));
+        job.groups.add(groups(&rows, &[21, 23], &[]));
         let order = job.innermost_first().into_iter();
         let order: Vec<_> = order.map(|it| it.leader().as_raw_pid()).collect();
         assert_eq!(order, [24, 22, 20]);

@@ -19,6 +19,7 @@ use nix::unistd::{close, execvp};
 use rustix::process::Pid;
 
 use super::group::Group;
+use super::not_found::NotFound;
 use super::signals::ignores_broken_pipes;
 use crate::exit::{Exit, complain};
 use crate::platform;
@@ -101,12 +102,14 @@ pub(super) fn become_command(
     // The failed `exec` may have reset SIGPIPE to its default action. The signal is blocked, so
     // that it does not kill this process if the reader of stderr has gone.
     let _ = SigSet::from(PipeSignal::SIGPIPE).thread_block();
+    let (code, cause) = match error.kind() {
+        io::ErrorKind::NotFound => (NOT_FOUND, NotFound::explain(program)),
+        _ => (NOT_EXECUTABLE, None),
+    };
+    let cause = cause.map_or_else(|| error.to_string(), |it| it.to_string());
     let program = program.to_string_lossy();
-    complain("lockc", &format!("cannot run `{program}`: {error}"));
-    Exit::Code(match error.kind() {
-        io::ErrorKind::NotFound => NOT_FOUND,
-        _ => NOT_EXECUTABLE,
-    })
+    complain("lockc", &format!("cannot run `{program}`: {cause}"));
+    Exit::Code(code)
 }
 
 /// Becomes `program`, which then ignores the signals that this process ignores. Returns only an

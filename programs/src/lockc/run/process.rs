@@ -116,16 +116,17 @@ pub(super) fn list() -> impl Iterator<Item = (Pid, Process)> {
     list_if(|_| true)
 }
 
-/// Lists the processes of one process group.
-pub(super) fn list_group(leader: Pid) -> impl Iterator<Item = (Pid, Process)> {
-    let number = leader.as_raw_pid();
-    let listed = list_if(move |pid| process_group(Some(pid)) == Some(leader));
-    listed.filter(move |(_, process)| process.group == number)
+/// Lists the processes of the `wanted` process groups.
+pub(super) fn list_groups(
+    wanted: impl Fn(i32) -> bool + Copy,
+) -> impl Iterator<Item = (Pid, Process)> {
+    let is_member = move |pid| process_group(Some(pid)).is_some_and(|it| wanted(it.as_raw_pid()));
+    list_if(is_member).filter(move |(_, process)| wanted(process.group))
 }
 
 /// Lists the processes in the session of this process, in the sense of `setsid`, those in the
 /// `other` sessions, and the leader of every session.
-pub(super) fn list_sessions(other: Vec<i32>) -> impl Iterator<Item = (Pid, Process)> {
+pub(super) fn list_sessions(other: HashSet<i32>) -> impl Iterator<Item = (Pid, Process)> {
     let own = session(None);
     list_if(move |pid| {
         let is_wanted = |it| Some(it) == own || it == pid.as_raw_pid() || other.contains(&it);
@@ -133,14 +134,21 @@ pub(super) fn list_sessions(other: Vec<i32>) -> impl Iterator<Item = (Pid, Proce
     })
 }
 
+/// Returns the numbers of the sessions that have a process, even if only a zombie.
+pub(super) fn sessions() -> HashSet<i32> {
+    ids().filter_map(|pid| session(Some(pid))).collect()
+}
+
 /// Reads only the `wanted` processes, because reading all takes long, and a deadline may be near.
 fn list_if(wanted: impl Fn(Pid) -> bool) -> impl Iterator<Item = (Pid, Process)> {
+    let ids = ids().filter(move |pid| wanted(*pid));
+    ids.filter_map(|pid| Some((pid, Process::read(pid)?)))
+}
+
+fn ids() -> impl Iterator<Item = Pid> {
     let entries = procfs().and_then(|procfs| fs::read_dir(procfs).ok());
-    entries.into_iter().flatten().filter_map(move |entry| {
-        let number = entry.ok()?.file_name().to_str()?.parse().ok()?;
-        let pid = Pid::from_raw(number).filter(|pid| wanted(*pid))?;
-        Some((pid, Process::read(pid)?))
-    })
+    let entries = entries.into_iter().flatten();
+    entries.filter_map(|entry| Pid::from_raw(entry.ok()?.file_name().to_str()?.parse().ok()?))
 }
 
 #[cfg(test)]
@@ -158,8 +166,10 @@ mod tests {
         assert_eq!(Pid::from_raw(this.group), group);
         assert!(!this.is_zombie, "{this:?}");
         assert!(list().any(|(pid, _)| pid == getpid()));
-        assert!(group.is_none_or(|it| list_group(it).any(|(pid, _)| pid == getpid())));
-        assert!(list_sessions(vec![]).any(|(pid, _)| pid == getpid()));
+        let mut members = list_groups(|it| it == this.group);
+        assert!(group.is_none() || members.any(|(pid, _)| pid == getpid()));
+        assert!(list_sessions(HashSet::new()).any(|(pid, _)| pid == getpid()));
+        assert!(sessions().contains(&this.session));
     }
 
     #[test]

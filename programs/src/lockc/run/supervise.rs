@@ -19,16 +19,15 @@ use super::children::{exit, has_children, next_change};
 use super::group::Group;
 use super::interruptions::Interruptions;
 use super::job::{Job, Origin, Reach};
+use super::job_control::{AtExit, JobControl};
 use super::killed::Killed;
 use super::launch::launch;
 use super::left::LeftBehind;
 use super::options::Terms;
 use super::process::{self, Process, Table};
-use super::sentinel::Sentinel;
-use super::signals::{Forwarded, suspend_job};
+use super::signals::Forwarded;
 use super::stragglers::{Stragglers, Terminated};
-use super::terminal::Terminal;
-use super::unix_session::UnixSession;
+use super::unix_session::{FORGET_EVERY, UnixSession};
 use super::watchdog::{Moment, Report, Watchdog, WatchdogCommand};
 use crate::death::SignalDeath;
 use crate::exit::{Exit, complain};
@@ -105,11 +104,10 @@ pub(super) async fn supervise(
         signals,
         terms,
         is_job,
-        terminal: Terminal::open(),
-        sentinel: None,
+        control: JobControl::of(group),
         has_seen_ctrl_c: false,
-        has_forwarded_int: false,
         suspects: Vec::new(),
+        forget_at: Instant::now(),
         watchdog: Some(watchdog),
         reported_deadline: None,
         group,
@@ -121,12 +119,15 @@ pub(super) async fn supervise(
         has_forwarded_term: false,
         interruptions: Interruptions::default(),
         stopped_by: None,
-        has_forwarded_suspend: false,
         cut_short: None,
         kill_at: None,
         has_killed: false,
     };
     watch.brief_watchdog();
+    if let Some(Err(error)) = watch.control.as_mut().map(JobControl::start_sentinel) {
+        let warning = format!("warning: a prompt or Ctrl-C may go unnoticed: {error}");
+        complain("lockc", &warning);
+    }
     // This process may have been paused beyond the lease, so the deadline is checked before the
     // command starts. From here on, the watchdog covers such a pause.
     watch.enforce();
@@ -161,14 +162,15 @@ struct Supervisor<'a> {
     signals: &'a mut Forwarded,
     terms: Terms,
     is_job: bool,
-    terminal: Option<Terminal>,
-    sentinel: Option<Sentinel>,
-    /// Whether a sentinel has died of a SIGINT that this process has not sent.
+    /// None without a terminal.
+    control: Option<JobControl>,
+    /// Whether Ctrl-C has reached the job while it had the terminal.
     has_seen_ctrl_c: bool,
-    has_forwarded_int: bool,
     /// The job's sessions at a signal that may only reload the command. Each ends if the command
     /// is interrupted by that time.
     suspects: Vec<(UnixSession, Instant)>,
+    /// When to look for empty sessions next.
+    forget_at: Instant,
     watchdog: Option<Watchdog>,
     /// Until when the lock is safe, as the watchdog was last told, and when it was told.
     reported_deadline: Option<(Instant, Instant)>,
@@ -187,8 +189,6 @@ struct Supervisor<'a> {
     interruptions: Interruptions,
     /// The signal that has stopped the command. It is decided at the command's exit.
     stopped_by: Option<Signal>,
-    /// Whether SIGTSTP, which a terminal sends at Ctrl-Z, was forwarded to the command.
-    has_forwarded_suspend: bool,
     cut_short: Option<Cut>,
     /// When the rest of the group is killed, if it must end.
     kill_at: Option<Instant>,
@@ -260,14 +260,29 @@ impl Supervisor<'_> {
 
     /// When to check again if nothing happens before.
     fn next_check(&self) -> Instant {
-        if self.kill_at.is_some() || self.exit.is_some() {
+        let wants_terminal = self.control.as_ref().is_some_and(JobControl::is_wanted);
+        if self.kill_at.is_some() || self.exit.is_some() || wants_terminal {
             return Instant::now() + CHECK_EVERY;
         }
         let pause = self.terms.lease / REPORTS_IN_LEASE;
         let next_report = self
             .reported_deadline
             .map_or_else(Instant::now, |(_, at)| at + pause);
-        next_report.min(self.deadline())
+        let next = next_report.min(self.deadline());
+        self.next_forgetting().map_or(next, |at| at.min(next))
+    }
+
+    fn next_forgetting(&self) -> Option<Instant> {
+        let has_sessions = !self.job.sessions().is_empty() || !self.suspects.is_empty();
+        has_sessions.then_some(self.forget_at)
+    }
+
+    fn forget_empty_sessions(&mut self, now: Instant) {
+        let occupied = process::sessions();
+        self.job.forget_empty_sessions(&occupied);
+        self.suspects
+            .retain(|(it, until)| now <= *until && occupied.contains(&it.number()));
+        self.forget_at = now + FORGET_EVERY;
     }
 
     /// Tells the watchdog how long the lock is safe.
@@ -295,7 +310,7 @@ impl Supervisor<'_> {
     fn brief_watchdog(&mut self) {
         self.reported_deadline = None;
         self.tell_time();
-        if let Some(home) = self.terminal.as_ref().and_then(Terminal::home) {
+        if let Some(home) = self.control.as_ref().and_then(JobControl::home) {
             self.tell(WatchdogCommand::Home(home));
         }
         self.tell(WatchdogCommand::Hold(self.job.origin()));
@@ -384,8 +399,8 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Ends the stragglers when it is time. Kills the job when it must be gone, in case the
-    /// watchdog has not.
+    /// Does what is due. That includes killing the job when it must be gone, in case the watchdog
+    /// has not.
     fn enforce(&mut self) {
         let now = Instant::now();
         if now >= self.deadline() {
@@ -399,6 +414,12 @@ impl Supervisor<'_> {
                 self.end(Reach::OwnGroup);
             }
             self.note_asked(asked);
+        }
+        if self.next_forgetting().is_some_and(|at| now >= at) {
+            self.forget_empty_sessions(now);
+        }
+        if let Some(control) = &mut self.control {
+            control.grant_if_settled(now);
         }
     }
 
@@ -427,33 +448,34 @@ impl Supervisor<'_> {
             if status.terminating_signal() == Some(Signal::KILL.as_raw()) {
                 self.killed.extend(overdue.remove_entry(&child));
             }
-            let is_reaped = |it: &mut Sentinel| it.pid() == child && !status.stopped();
-            if self.sentinel.take_if(is_reaped).is_some()
-                && status.terminating_signal() == Some(Signal::INT.as_raw())
-            {
+            let control = self.control.as_mut();
+            if control.is_some_and(|it| it.note_change(child, status)) {
                 self.note_ctrl_c();
             }
-            if child != self.group.leader() {
-                continue;
-            }
-            match status.stopping_signal() {
-                Some(by) => self.suspended(by),
-                None => self.has_ended(status),
+            if child == self.group.leader() && !status.stopped() {
+                self.has_ended(status);
             }
         }
         Ok(())
     }
 
+    /// Only a job's record depends on the key. Any other command decides alone what it means.
     fn note_ctrl_c(&mut self) {
-        self.has_seen_ctrl_c = !mem::take(&mut self.has_forwarded_int);
-        self.interruptions.note(Signal::INT, Instant::now());
+        if self.is_job {
+            self.has_seen_ctrl_c = true;
+            self.interruptions.note(Signal::INT, Instant::now());
+        }
     }
 
     fn has_ended(&mut self, status: WaitStatus) {
-        let had_terminal = self.terminal.as_mut().is_some_and(Terminal::take_back);
+        let at_exit = self.control.as_mut().map(JobControl::finish);
+        let AtExit {
+            had_terminal,
+            saw_ctrl_c,
+        } = at_exit.unwrap_or_default();
         self.exit = Some(exit(status, had_terminal));
         let has_failed = status.exit_status() != Some(0);
-        if self.sentinel.take().is_some_and(Sentinel::was_interrupted) {
+        if saw_ctrl_c {
             self.note_ctrl_c();
         }
         let now = Instant::now();
@@ -491,52 +513,14 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Handles that the command was suspended: lends it the terminal, or suspends the job.
-    fn suspended(&mut self, by: i32) {
-        let for_job = mem::take(&mut self.has_forwarded_suspend);
-        let Some(terminal) = &mut self.terminal else {
-            return;
-        };
-        let wants_terminal = [Signal::TTIN, Signal::TTOU]
-            .map(Signal::as_raw)
-            .contains(&by);
-        let was_lent = terminal.is_lent();
-        if wants_terminal && self.is_job && self.sentinel.is_none() {
-            let warn = |error: &io::Error| {
-                let warning = format!("warning: Ctrl-C may not prevent the job's record: {error}");
-                complain("lockc", &warning);
-            };
-            self.sentinel = Sentinel::start(self.group).inspect_err(warn).ok();
-        }
-        if wants_terminal && terminal.lend(self.group) {
-            self.group.send(Signal::CONT);
-        } else if by != Signal::STOP.as_raw() || was_lent || for_job {
-            terminal.take_back();
-            // SIGTTIN tells the process that controls the terminal, such as the shell, that this
-            // job wants the terminal.
-            let signal = [Signal::STOP, Signal::TTIN][usize::from(wants_terminal)];
-            if !suspend_job(signal) && wants_terminal {
-                // No shell could continue the command, so it gets SIGHUP, which the kernel also
-                // sends to the suspended processes of an orphaned group.
-                self.group.send(Signal::HUP);
-            }
-            if was_lent {
-                terminal.lend(self.group);
-            }
-            self.group.send(Signal::CONT);
-        }
-    }
-
     fn forward_signal(&mut self, signal: Signal) {
         self.interruptions.note(signal, Instant::now());
-        self.has_forwarded_int |= signal == Signal::INT;
         // The signal may end the processes by which the job's sessions are recognised.
         if [Signal::TERM, Signal::INT].contains(&signal) {
             self.job.search();
             self.tell_sessions();
         } else if FATAL.contains(&signal) {
             let now = Instant::now();
-            self.suspects.retain(|(_, until)| now <= *until);
             let found = self.job.current_sessions().into_iter();
             self.suspects
                 .extend(found.map(|it| (it, now + self.terms.grace)));
@@ -544,7 +528,9 @@ impl Supervisor<'_> {
         if signal == Signal::TERM && !mem::replace(&mut self.has_forwarded_term, true) {
             return self.forward_first_term();
         }
-        self.has_forwarded_suspend |= signal == Signal::TSTP;
+        if let Some(control) = self.control.as_mut().filter(|_| signal == Signal::TSTP) {
+            control.note_forwarded_suspend();
+        }
         if self.terms.is_single_child && self.exit.is_none() && !JOB_CONTROL.contains(&signal) {
             self.group.send_to_leader(signal);
         } else {

@@ -2,12 +2,20 @@
 //!
 //! A session is the job's while the parent of its leader is. A daemon forks away from its parent,
 //! and `lockc run` adopts it, so no `lockc run` counts as a parent.
+//!
+//! A session that was noted stays the job's until it is empty. The kernel may then give its number
+//! to a daemon whose first process exits, after which nothing tells the two apart.
 
 use std::fmt;
+use std::time::Duration;
 
 use rustix::process::Pid;
 
 use super::process::{Process, Table, handles_sigterm, supervisors};
+
+/// How often to look for noted sessions that are empty. The kernel gives out process ids in turn,
+/// and no machine goes through all of them in this time.
+pub(super) const FORGET_EVERY: Duration = Duration::from_secs(1);
 
 /// A session in the sense of `setsid`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,9 +58,9 @@ impl UnixSession {
     }
 
     /// The parent of its leader, unless the leader has ended.
-    pub(super) fn parent(self) -> Option<Pid> {
-        let leader = Process::read(self.leader).filter(|it| !it.is_zombie)?;
-        leader.parent
+    pub(super) fn parent(self, table: &Table) -> Option<&Process> {
+        let leader = table.get(&self.leader).filter(|it| !it.is_zombie)?;
+        table.get(&leader.parent?)
     }
 
     /// Whether the session has ended, and another process has its number now.

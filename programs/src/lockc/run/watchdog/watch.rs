@@ -19,6 +19,8 @@ use super::countdown::{Countdown, Due};
 use super::terminal;
 use super::{Job, Moment, PROGRAM, Reach, UnixSession, WatchdogCommand};
 use crate::exit::Exit;
+use crate::lockc::run::process;
+use crate::lockc::run::unix_session::FORGET_EVERY;
 use crate::{options, platform};
 
 /// Reports that the watchdog has blocked its signals, and has set its name.
@@ -50,6 +52,7 @@ pub(in crate::lockc::run) fn watch(Grace { grace }: Grace) -> Exit {
         countdown: Countdown::new(grace),
         grace,
         job: None,
+        forget_at: Moment::START,
         home: None,
         is_connected: true,
         unread: Vec::new(),
@@ -78,6 +81,8 @@ struct WatchdogLoop {
     countdown: Countdown,
     grace: Duration,
     job: Option<Job>,
+    /// When to look for empty sessions next.
+    forget_at: Moment,
     /// The group that the terminal is given back to.
     home: Option<Pid>,
     /// Whether the pipe is open at the other end.
@@ -118,7 +123,12 @@ impl WatchdogLoop {
                 Next::End
             });
         };
-        Ok(match self.countdown.due(now) {
+        let due = self.countdown.due(now);
+        if matches!(due, Due::Nothing(_)) && now >= self.forget_at && !job.sessions().is_empty() {
+            job.forget_empty_sessions(&process::sessions());
+            self.forget_at = now.after(FORGET_EVERY);
+        }
+        Ok(match due {
             Due::Terminate => {
                 // The report precedes the signal, so that `lockc run` already knows the reason when
                 // it finds the group gone.
@@ -130,14 +140,18 @@ impl WatchdogLoop {
                 job.kill();
                 Next::End
             }
-            Due::Nothing(_) if self.countdown.is_over() && job.has_ended() => Next::End,
-            Due::Nothing(before) if self.countdown.is_over() => {
-                if now.after(self.grace / 2) >= before {
-                    job.ask_orphans();
+            Due::Nothing(kill_at) if self.countdown.is_over() => {
+                let has_time = || Moment::now() < kill_at;
+                if job.has_ended_while(has_time) {
+                    return Ok(Next::End);
                 }
-                Next::WaitUntil(before.min(now.after(CHECK_EVERY)))
+                if now.after(self.grace / 2) >= kill_at {
+                    job.ask_orphans(has_time);
+                }
+                Next::WaitUntil(kill_at.min(now.after(CHECK_EVERY)))
             }
-            Due::Nothing(before) => Next::WaitUntil(before),
+            Due::Nothing(before) if job.sessions().is_empty() => Next::WaitUntil(before),
+            Due::Nothing(before) => Next::WaitUntil(before.min(self.forget_at)),
         })
     }
 

@@ -260,6 +260,99 @@ async fn a_command_in_the_background_is_stopped_when_it_reads() {
     shell.shows("got it it").await;
 }
 
+/// Like runuser(1), it blocks the terminal's signals, and stops itself when its child has stopped.
+/// It is slow to do so.
+const ECHOES_STOPS: &str = r#"use POSIX;
+sigprocmask(SIG_BLOCK, POSIX::SigSet->new(SIGTTIN, SIGTTOU, SIGTSTP, SIGINT));
+my $child = fork or do { sigprocmask(SIG_SETMASK, POSIX::SigSet->new); exec @ARGV };
+while (waitpid($child, WUNTRACED) > 0 && WIFSTOPPED(${^CHILD_ERROR_NATIVE})) {
+    for (1 .. 1_000_000) {}
+    kill "STOP", $$;
+}
+exit($? >> 8);
+"#;
+
+#[tokio::test]
+async fn a_prompt_works_below_a_wrapper_that_does_not_stop_with_it() {
+    let fixture = Fixture::new().await;
+    let path = fixture.path("runuser.pl");
+    fs::write(&path, ECHOES_STOPS).expect("a file");
+    let runuser = format!("perl {}", path.display());
+    let both = format!("timeout 1h {runuser}");
+    let mut shell = Shell::start(&fixture).await;
+    for wrapper in ["timeout 1h", &runuser, &both] {
+        let script = format!("echo re\"\"ady; {} read b; exit $b", FIRST[1]);
+        shell.runs_under(&format!("run x {wrapper}"), &script).await;
+        shell.does(FIRST[1]).await;
+        // Below both, `fg` could come before the inner wrapper has stopped, also without `lockc`.
+        if wrapper != both {
+            shell.suspends().await;
+            shell.types("fg\n").await;
+        }
+        shell.types("7\n").await;
+        shell.has_code(7).await;
+    }
+}
+
+#[tokio::test]
+async fn a_sigint_from_a_process_is_no_ctrl_c() {
+    let fixture = Fixture::new().await;
+    let mut shell = Shell::start(&fixture).await;
+    let idles = "while :; do sleep 0.01; done";
+    // timeout(1) sends its SIGINT to the group at SIGALRM, once it waits for its child.
+    let alarm = "until ps -o state= -p $PPID | grep -q S; do :; done; kill -ALRM $PPID";
+    let ways = [
+        ("", "kill -INT 0"),
+        ("timeout --preserve-status -s INT 1h", alarm),
+    ];
+    for (key, (wrapper, stop)) in ways.into_iter().enumerate() {
+        for first in FIRST {
+            let once = format!("run --once {key}-{} --remember 1h x", first.len());
+            let script = format!("trap \"exit 0\" INT; echo re\"\"ady; {first} {stop}; {idles}");
+            let words = format!("{once} {wrapper}");
+            shell.runs_under(&words, &script).await;
+            shell.does(first).await;
+            shell.shows("is remembered").await;
+            shell.has_code(0).await;
+        }
+    }
+}
+
+/// As psql does when it cancels a query. The work in another group is left alone, too.
+#[tokio::test]
+async fn a_run_that_is_no_job_ends_as_its_command_does_after_ctrl_c() {
+    let fixture = Fixture::new().await;
+    let mut shell = Shell::start(&fixture).await;
+    let script = format!(
+        "setsid sleep 5 & trap \"echo can\"\"celled; seen=1\" INT; echo re\"\"ady; {} \
+         until [ $seen ]; do :; done; read b",
+        FIRST[1]
+    );
+    shell.runs(&script).await;
+    shell.does(FIRST[1]).await;
+    shell.types(CTRL_C).await;
+    shell.shows("cancelled").await;
+    shell.types("quit\n").await;
+    shell.shows("left running").await;
+    shell.has_code(0).await;
+}
+
+#[tokio::test]
+async fn ctrl_c_after_a_prompt_under_nested_runs_prevents_the_record_of_the_outer_job() {
+    let fixture = Fixture::new().await;
+    let mut shell = Shell::start(&fixture).await;
+    let script = format!("trap \"exit 0\" INT; echo re\"\"ady; {} read b", FIRST[1]);
+    let mut words = "run --once key --remember 1h x".to_owned();
+    for inner in ["b", "c"] {
+        words = format!("{words} -- {LOCKC} run {inner}");
+        shell.runs_under(&format!("{words} --"), &script).await;
+        shell.does(FIRST[1]).await;
+        shell.types(CTRL_C).await;
+        shell.shows("stopped by SIGINT").await;
+        shell.has_code(130).await;
+    }
+}
+
 /// Returns the arguments that run a command under two locks.
 fn nested() -> String {
     format!("run --lease 3s a -- {LOCKC} run --lease 3s b --")

@@ -7,12 +7,15 @@ mod death;
 mod fixture;
 mod loss;
 mod nested;
+mod sessions;
 mod shutdown;
 mod single_child;
 mod stragglers;
 mod subgroups;
 mod verbose;
 
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 
@@ -85,6 +88,35 @@ async fn a_command_that_cannot_be_run_ends_with_126_or_127() {
             err.starts_with(&format!("lockc: cannot run `{command}`: ")),
             "{err}"
         );
+    }
+}
+
+#[tokio::test]
+async fn a_command_that_is_not_found_has_its_cause_named() {
+    let fixture = Fixture::new().await;
+    let script = |name: &str, text: &str| {
+        let path = fixture.path(name);
+        fs::write(&path, text).expect("a file");
+        fs::set_permissions(&path, Permissions::from_mode(0o755)).expect("it exists");
+        path.display().to_string()
+    };
+    let crlf = script("crlf", "#!/bin/sh\r\ntrue\r\n");
+    let orphan = script("orphan", "#! /no/python2 -u\n");
+    for (command, cause) in [
+        (&*crlf, "ends with CRLF"),
+        ("crlf", "ends with CRLF"),
+        (&orphan, "`/no/python2`, was not found"),
+        ("cd", "`sh -c '...'`"),
+        ("DIR=/tmp", "`sh -c '...'`"),
+        ("echo a | cat", "`sh -c '...'`"),
+        ("nosuchcommand", "No such file or directory"),
+    ] {
+        let lockc = Lockc::under(&["env", &format!("PATH={}", fixture.path("").display())]);
+        let lockc = lockc.servers(fixture.pair.servers());
+        let mut run = lockc.args(["run", "x", "--", command]).start();
+        let (_, err) = run.rest().await;
+        assert!(err.contains(cause), "{command}: {err}");
+        assert_eq!(run.exited().await.code(), Some(127), "{command}");
     }
 }
 
