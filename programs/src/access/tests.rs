@@ -130,3 +130,22 @@ fn a_mistake_is_named_with_its_line() {
         assert!(error.starts_with(expected), "{text}: {error}");
     }
 }
+
+#[test]
+fn only_a_rule_that_grants_less_than_a_wider_one_of_its_role_is_a_warning() {
+    let warned = |rules: &str| {
+        let text = format!("[[identity]]\nname = 'a'\nsan = ['a']\n[role.r]\n{rules}");
+        file(&text).expect(rules).warnings.len()
+    };
+    for (rules, expected) in [
+        ("'*' = ['lock']\n'secret/*' = []", 1),
+        ("'é/*' = ['lock', 'look']\n'é/' = ['look']\n'é/b/*' = []", 2),
+        ("'*' = ['lock']\n'a/*' = ['lock']", 0),
+        ("'*' = ['lock', 'look']\n'a/*' = ['break']", 0),
+        ("'*' = ['look']\n'a/*' = ['lock', 'look']", 0),
+        ("'a' = ['lock']\n'a*' = []\n'b/*' = ['lock']", 0),
+        ("'*' = ['lock']\n[role.other]\n'secret/*' = []", 0),
+    ] {
+        assert_eq!(warned(rules), expected, "{rules}");
+    }
+}

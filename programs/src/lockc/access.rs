@@ -111,6 +111,9 @@ async fn check(identity: &str, right: Right, name: &LockName, access: &Path) -> 
             return Exit::Usage;
         }
     };
+    for warning in &file.warnings {
+        complain("lockc", &format_args!("warning: {warning}"));
+    }
     if !file.has_identity(identity) {
         let identity = escaped(identity);
         let access = access.display();

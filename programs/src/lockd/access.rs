@@ -6,7 +6,7 @@ use clap::Args;
 
 use crate::access::{PolicyFile, PolicyFileError};
 use crate::cluster::ACCESS;
-use lockservice::internals::server::{Access, Policy};
+use lockservice::internals::server::Access;
 use lockservice::transport::Addr;
 
 #[derive(Debug, Args)]
@@ -38,17 +38,23 @@ impl AccessOptions {
 pub(super) struct AccessFile {
     path: PathBuf,
     pub(super) access: Access,
+    /// The warnings about the file as it was first read.
+    pub(super) warnings: Vec<String>,
 }
 
 impl AccessFile {
     fn load(path: PathBuf) -> Result<Self, PolicyFileError> {
-        let access = Access::new(PolicyFile::read(&path)?.policy);
-        Ok(Self { path, access })
+        let file = PolicyFile::read(&path)?;
+        Ok(Self {
+            path,
+            access: Access::new(file.policy),
+            warnings: file.warnings,
+        })
     }
 
     /// Reads the file again.
-    pub(super) fn read(&self) -> Result<Policy, PolicyFileError> {
-        PolicyFile::read(&self.path).map(|file| file.policy)
+    pub(super) fn read(&self) -> Result<PolicyFile, PolicyFileError> {
+        PolicyFile::read(&self.path)
     }
 }
 

@@ -76,6 +76,9 @@ pub(super) fn run(cli: &Cli) -> Exit {
     let Ok((servers, trust)) = prepare(cli, None) else {
         return Exit::Usage;
     };
+    for warning in trust.access.iter().flat_map(|it| &it.warnings) {
+        complain("lockd", &format_args!("warning: {warning}"));
+    }
     block_on("lockd", async {
         let mut lines = vec![];
         for server in servers {

@@ -64,8 +64,8 @@ impl TrustFiles {
     }
 
     /// Reads all files again, from now on with `crl` if there is one. Returns whether their
-    /// contents have changed, and the warnings about the policy. If one file cannot be used, nothing
-    /// is applied.
+    /// contents have changed, and the warnings about the policy. If one file cannot be used,
+    /// nothing is applied.
     fn reload(&self, crl: Option<PathBuf>) -> Result<(bool, Vec<String>), ReloadError> {
         let access = self.access.as_ref();
         let read = access.map(AccessFile::read).transpose()?;

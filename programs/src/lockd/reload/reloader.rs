@@ -32,6 +32,8 @@ pub(in crate::lockd) struct Reloader<'a> {
     is_retrying: bool,
     /// What was last said about the expiry of the certificate.
     warned: Option<&'static str>,
+    /// What was last said about the rules of the policy.
+    policy_warnings: Vec<String>,
 }
 
 impl<'a> Reloader<'a> {
@@ -47,6 +49,7 @@ impl<'a> Reloader<'a> {
             refused: None,
             is_retrying: false,
             warned: None,
+            policy_warnings: Vec::new(),
         }
     }
 
@@ -113,7 +116,7 @@ impl<'a> Reloader<'a> {
         // The files are read on a blocking thread, so that a hung disk does not stall the server.
         let reloading = spawn_blocking(move || files.reload(crl));
         match reloading.await.expect("it does not panic") {
-            Ok(has_changed) => self.note_success(has_changed),
+            Ok((has_changed, warnings)) => self.note_success(has_changed, warnings),
             Err(error) => self.note_refusal(&error),
         }
         let soon = self.trust.expiry();
@@ -123,8 +126,14 @@ impl<'a> Reloader<'a> {
         self.warned = soon;
     }
 
-    fn note_success(&mut self, has_changed: bool) {
+    fn note_success(&mut self, has_changed: bool, warnings: Vec<String>) {
         self.refused = None;
+        if warnings != self.policy_warnings {
+            for warning in &warnings {
+                tracing::warn!("{warning}");
+            }
+            self.policy_warnings = warnings;
+        }
         if has_changed {
             self.warned = None;
             RELOADS.add("applied");

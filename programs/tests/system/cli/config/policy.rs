@@ -33,6 +33,34 @@ async fn an_empty_policy_fails_the_check_and_the_reload() {
 }
 
 #[tokio::test]
+async fn a_rule_without_effect_is_named_by_each_check_and_by_the_server() {
+    let policy =
+        |pattern| format!("{ONE}roles = ['r']\n[role.r]\n'*' = ['lock']\n'{pattern}' = []");
+    let warning = |pattern| format!("access.toml:7: \"{pattern}\" of role r has no effect");
+    let mut group = with_policy(&policy("secret/*"));
+    group.start_next().await;
+    group.logs(0, &warning("secret/*")).await;
+    let check = "check member --data-dir new --listen unix:new --access access.toml";
+    for check in [
+        Launch::lockd(check.split(' ')),
+        Launch::lockc("access check --as a lock secret/x".split(' ')),
+    ] {
+        let (code, said) = check.run(group.path()).await;
+        assert!(
+            code == Some(0) && said.contains(&warning("secret/*")),
+            "{said}"
+        );
+    }
+    fs::write(group.path().join("access.toml"), policy("other")).expect("it is written");
+    for _ in 0..2 {
+        let reload = Launch::lockd(["reload", "--reload-socket=reload-1"]);
+        assert_eq!(reload.run(group.path()).await.0, Some(0));
+    }
+    group.logs(0, &warning("other")).await;
+    assert_eq!(group.log(0).matches("has no effect").count(), 2);
+}
+
+#[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 async fn a_thousand_identities_share_the_memory_of_a_thousand_rules() {
     let mut text = String::from("[role.common]\n");
