@@ -154,6 +154,33 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
       assert.ok(await servers.isFree("db/stopped"));
     },
 
+    async "runs the leader of the manual through a hot reload and a break"(t) {
+      const module = `import { Client } from "lockservice";
+        const locks = new Client();
+        const copy = new URL(import.meta.url).search;
+        function startLeading(token) {
+          console.log(String(token), copy);
+          const timer = setInterval(() => {}, 1000);
+          return () => (clearInterval(timer), console.log("stopped", copy));
+        }
+        ${documented("../docs/node.md", "Symbol.for")}`;
+      write("reloaded.mjs", module);
+      const source = `import { createInterface } from "node:readline";
+        for await (const copy of createInterface(process.stdin)) {
+          await import("./reloaded.mjs?" + copy);
+        }`;
+      const program = run(t, write("reloader.mjs", source));
+      program.child.stdin.write("1\n");
+      assert.match(await program.line(), / \?1$/);
+      program.child.stdin.write("2\n");
+      assert.equal(await program.line(), "stopped ?1");
+      const [token, copy] = (await program.line()).split(" ");
+      assert.equal(copy, "?2");
+      await servers.break({ name: "app/leader", token: BigInt(String(token)) });
+      assert.equal(await program.line(), "stopped ?2");
+      assert.match(await program.line(), / \?2$/);
+    },
+
     async "runs the test of the manual"(t) {
       const source = documented("../docs/node.md", "node:test");
       const file = write("billing.test.mjs", source);

@@ -122,7 +122,41 @@ for (const engine of ENGINES) {
       },
     );
 
-    await Promise.all([...exits, idle, paused, hung]);
+    const kept = t.test("a signal that was kept shows a loss to a blocked process", async (t) => {
+      const source = `const never = new Int32Array(new SharedArrayBuffer(4));
+        const checks = [(it) => it.throwIfAborted(), (it) => it.aborted, (it) => it.reason];
+        for (const check of checks) {
+          await locks.request("kept", { atMostMs: 1000 }, ({ signal }) => {
+            Atomics.wait(never, 0, 0, 1100);
+            if (!check(signal)) console.log("blind");
+          }).catch((error) => console.log(error.code));
+        }`;
+      const program = Program.script(t, servers.urls, LONG_LEASE_MS, source);
+      assert.equal(await program.finish(), "lost\nlost\nlost");
+    });
+
+    const silent = t.test("only a loss that nothing else reports is a warning", async (t) => {
+      const source = `process.on("warning", ({ name, message }) => console.log(name, message));
+        const { once } = await import("node:events");
+        const limit = { atMostMs: 1000 };
+        await locks.request("read", limit, ({ signal }) => once(signal, "abort")).catch(() => {});
+        await locks.request("unread", limit, () => once(process, "warning")).catch(() => {});
+        const late = locks.request("late", limit, () => {}).catch(() => {});
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2000);
+        await late;
+        await locks.acquire("closed");
+        await locks.close();`;
+      const alive = "const alive = setInterval(() => {}, 1000);";
+      const program = Program.script(
+        t,
+        servers.urls,
+        LONG_LEASE_MS,
+        `${alive} ${source} clearInterval(alive)`,
+      );
+      assert.match(await program.finish(), /^LockWarning the lock "unread" was lost: .*$/);
+    });
+
+    await Promise.all([...exits, idle, paused, hung, kept, silent]);
   });
 }
 
