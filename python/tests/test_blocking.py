@@ -116,6 +116,49 @@ def test_a_task_enters_the_rlock_that_it_was_created_in(client: Client, name: st
         assert asyncio.run(main()) == outer.token > earlier
 
 
+def test_a_task_does_not_enter_an_rlock_whose_first_task_has_left_it_to_a_child(
+    client: Client, name: str
+) -> None:
+    async def child(entered: asyncio.Event, done: asyncio.Event) -> None:
+        with client.rlock(name):
+            entered.set()
+            await done.wait()
+
+    async def parent(done: asyncio.Event) -> list[asyncio.Task[None]]:
+        children = []
+        with client.rlock(name):
+            for entered in asyncio.Event(), asyncio.Event():
+                children.append(asyncio.create_task(child(entered, done)))
+                await entered.wait()
+        return children
+
+    async def main() -> None:
+        done = asyncio.Event()
+        children = await asyncio.create_task(parent(done))
+        with pytest.raises(LockError, match=r"lockservice\.asyncio"), client.rlock(name):
+            pass
+        done.set()
+        await asyncio.gather(*children)
+
+    asyncio.run(main())
+    assert not client.lock(name).locked()
+
+
+def test_tasks_share_an_rlock_that_their_thread_has_taken_before_them(
+    client: Client, name: str
+) -> None:
+    async def token() -> int:
+        with client.rlock(name) as held:
+            await asyncio.sleep(0)
+            return held.token
+
+    async def main() -> set[int]:
+        return set(await asyncio.gather(token(), token()))
+
+    with client.rlock(name) as outer:
+        assert asyncio.run(main()) == {outer.token}
+
+
 def test_the_rlock_of_a_task_that_has_ended_is_its_threads(client: Client, name: str) -> None:
     lock = client.rlock(name)
 

@@ -239,7 +239,7 @@ def test_greenlets_take_turns(servers: Servers, start: Start) -> None:
             print(turns == ["in", "out"] * 4)
         with client.lock(NAME):
             with gevent.Timeout(0.05, False):
-                lockservice.Client().lock(NAME).acquire()
+                lockservice.Client().lock(NAME).acquire(timeout=60)
             print(client.show(NAME).waiting)
     """
     program = start(source, before="import gevent.monkey; gevent.monkey.patch_all()")

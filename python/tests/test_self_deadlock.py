@@ -111,3 +111,37 @@ def test_a_reader_that_waits_for_others_is_not_warned(
     with client.lock(name, permits=2):
         read(client, name, "permit", PATIENCE)
     assert WARNING not in caplog.text
+
+
+def test_a_thread_is_warned_under_its_grant_from_another_client(
+    client: Client, rival: Client, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    first = client.lock(name)
+
+    def release_once_awaited() -> None:
+        wait_until(lambda: client.show(name).waiters)
+        first.release()
+
+    assert first.acquire()
+    with ThreadPoolExecutor(1) as other:
+        other.submit(release_once_awaited)
+        with rival.lock(name):
+            assert caplog.text.count(WARNING) == 1
+
+
+def test_two_clients_that_contend_with_a_limit_or_on_two_threads_are_not_warned(
+    client: Client, rival: Client, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    with client.lock(name):
+        assert not rival.lock(name).acquire(timeout=0.01)
+    # The second thread may get the id of the first.
+    first = client.lock(name)
+    holder = threading.Thread(target=first.acquire)
+    holder.start()
+    holder.join()
+    with ThreadPoolExecutor(1) as other:
+        waiter = other.submit(rival.lock(name).acquire)
+        wait_until(lambda: client.show(name).waiters)
+        first.release()
+        assert waiter.result()
+    assert WARNING not in caplog.text

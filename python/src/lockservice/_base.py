@@ -62,7 +62,7 @@ class BaseOnce:
 
     def _begin(self, owner: object) -> _native.Call[_native.Guard | None]:
         if self._timeout != 0:
-            self._connection.own.warn(owner, [self._name], "exclusive")
+            self._connection.own.warn(owner, [self._name], "exclusive", self._timeout)
         clerk = self._connection.clerk()
         at, remember = self._schedule
         if self._offset is not None:
@@ -134,6 +134,7 @@ class BaseObserver:
 class BaseClient(Generic[L, R, J]):
     """The settings of a client, and the methods that create locks."""
 
+    _blocks = False
     _lock_type: type[L]
     _rlock_type: type[R]
     _once_type: type[J]
@@ -176,7 +177,7 @@ class BaseClient(Generic[L, R, J]):
             "discovery": None if discovery is None else str(not discovery),
             **{key: None if file is None else path(key, file) for key, file in files.items()},
         }
-        self._connection = Connection(arguments, seconds("lease", lease))
+        self._connection = Connection(arguments, seconds("lease", lease), is_blocking=self._blocks)
 
     def lock(
         self,
@@ -335,9 +336,9 @@ class BaseClient(Generic[L, R, J]):
         limit = wait_limit(timeout)
         request = clerk.acquire_ticket(terms.checked(), limit, seconds("lease", lease))
         if limit != 0:
-            self._connection.own.warn(owner, [terms.name], terms.mode)
+            self._connection.own.warn(owner, [terms.name], terms.mode, limit)
             if terms.shared:
-                self._connection.own.watch_reader(owner, [terms.name], request)
+                self._connection.own.watch_reader(owner, [terms.name], limit, request)
         return request
 
     def _any_ticket(
@@ -353,7 +354,7 @@ class BaseClient(Generic[L, R, J]):
         limit = wait_limit(timeout)
         each = _strings("names", names)
         if limit != 0:
-            self._connection.own.warn(owner, each, "exclusive", all)
+            self._connection.own.warn(owner, each, "exclusive", limit, all)
         return clerk.acquire_any_ticket(each, value, limit, seconds("lease", lease))
 
 

@@ -13,11 +13,12 @@ from ._base import BaseClient, BaseObserver, BaseOnce
 from ._decorator import P, check_decorated, check_result
 from ._errors import LockError, LockLost, LockTimeout, NotHeld
 from ._held import BaseHeld
+from ._holds import Hold
 from ._info import Entry, History, LockInfo, Ticket, history_of, lock_info, secret_of
-from ._interpreter import Attempt, calling_site
+from ._interpreter import Attempt, Site, calling_site
 from ._lock import BaseLock, LeavingBlock, is_collected_at_exit
 from ._settings import Duration, Terms, wait_limit
-from ._tasks import current_task, give_to_task, is_of_another_task
+from ._tasks import Visitor, current_task, enter, is_shut_out
 from ._wait import block
 
 T = TypeVar("T")
@@ -154,18 +155,23 @@ class RLock(Lock):
 
     def _acquire(self, limit: float | None, blocking: bool = True) -> Held:
         task = current_task()
-        if task is None:
-            return super()._acquire(limit, blocking)
-        held = self._reenter(self._owner())
-        if held is None:
-            held = super()._acquire(limit, blocking)
-            give_to_task(held, task)
-        elif is_of_another_task(held, task):
+        held = self._reenter(self._owner()) if task else None
+        if task and held and is_shut_out(task, self._visitors(held)):
             raise (LockTimeout if limit == 0 else LockError)(
                 f"{self._name!r} is held by another asyncio task of this thread, and a blocking "
                 "client cannot wait for it: use the client of lockservice.asyncio"
             )
-        return held
+        return held or super()._acquire(limit, blocking)
+
+    def _add(self, held: Held, owner: object, entry: Site | None = None) -> Hold[Held]:
+        task = current_task()
+        visitor = enter(task, self._visitors(held)) if task else None
+        hold = super()._add(held, owner, entry)
+        hold.visitor = visitor
+        return hold
+
+    def _visitors(self, held: Held) -> list[Visitor | None]:
+        return [it.visitor for it in self._all() if it.held is held]
 
 
 @contextlib.contextmanager
@@ -243,6 +249,8 @@ class Client(BaseClient[Lock, RLock, Once]):
     If a signal handler raises just as a `with` block begins or ends, the lock is released, except
     during a few instructions that Python cannot guard. Close the client if the program goes on.
     """
+
+    _blocks = True
 
     def show(self, name: str) -> LockInfo:
         """Returns the holders and waiters of a lock."""

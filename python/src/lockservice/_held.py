@@ -4,17 +4,12 @@ from __future__ import annotations
 
 import contextlib
 from datetime import datetime
-from typing import TYPE_CHECKING
 
 from . import _native
 from ._errors import LockError, LockLost
 from ._info import utc
 from ._process import logger
 from ._settings import Mode
-
-if TYPE_CHECKING:
-    from asyncio import Task
-    from collections.abc import Callable
 
 
 class BaseHeld:
@@ -25,8 +20,6 @@ class BaseHeld:
         self._mode: Mode | None = None
         self._was_lost: bool | None = None  # known at the release
         self._revocation: str | None = None
-        # The asyncio task that has acquired it by a blocking `rlock`.
-        self._task: Callable[[], Task[object] | None] | None = None
         # A grant waits for a blocked event loop or the GIL, and others may have the lock by now.
         if guard.is_over:
             try:

@@ -9,6 +9,7 @@ from typing import Generic, Optional, TypeVar
 
 from ._held import BaseHeld
 from ._interpreter import Site
+from ._tasks import Visitor
 
 H = TypeVar("H", bound=BaseHeld)
 
@@ -25,6 +26,7 @@ class Hold(Generic[H]):
     held: H
     entry: Site | None  # None outside a block
     unwatch: Unwatch | None = None
+    visitor: Visitor | None = None  # of a blocking `rlock` in an asyncio task
     serial: int = field(default_factory=itertools.count().__next__)
 
 

@@ -130,13 +130,13 @@ class BaseLock(Generic[H]):
         """Yields a request, and on demand further ones for the time that is left."""
         mode = self._ask.mode
         if limit != 0:
-            self._connection.own.warn(owner, self._names, mode, type(self._ask).waits_if)
+            self._connection.own.warn(owner, self._names, mode, limit, type(self._ask).waits_if)
         begun = time.monotonic()
         left = limit
         while left is None or left >= 0:
             request = self._ask.call(self._connection.clerk(), blocking, left)
             if limit != 0 and mode == "shared":
-                self._connection.own.watch_reader(owner, self._names, request)
+                self._connection.own.watch_reader(owner, self._names, limit, request)
             yield request
             if limit is not None:
                 left = limit - (time.monotonic() - begun)

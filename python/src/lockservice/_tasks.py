@@ -1,20 +1,34 @@
-"""Tells which asyncio tasks may enter a reentrant lock that their thread holds."""
+"""Tells which asyncio tasks may enter a reentrant lock that their thread holds.
+
+A task that enters begins a *visit*, and the tasks that it creates meanwhile belong to that visit.
+While a live task is inside, only the tasks of its visit may enter. A lock that its thread has
+acquired outside any task is open to all, as they were all created inside that hold.
+"""
 
 from __future__ import annotations
 
 import sys
 import weakref
 from contextvars import ContextVar
-from typing import TYPE_CHECKING
-
-from ._held import BaseHeld
+from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
     from asyncio import Task
 
-# The grants that the current task has acquired, or was created inside: a task copies the context
-# of its creator.
-_grants: ContextVar[tuple[weakref.ref[BaseHeld], ...]] = ContextVar("grants", default=())
+
+class _Visit:
+    """Only holds keep it alive, so it ends with the last of them."""
+
+
+class Visitor(NamedTuple):
+    """The task of a hold."""
+
+    task: weakref.ref[Task[object]]
+    visit: _Visit
+
+
+# The visits that the current task belongs to: a task copies the context of its creator.
+_visits: ContextVar[tuple[weakref.ref[_Visit], ...]] = ContextVar("visits", default=())
 
 
 def current_task() -> Task[object] | None:
@@ -26,16 +40,22 @@ def current_task() -> Task[object] | None:
     return task
 
 
-def give_to_task(held: BaseHeld, task: Task[object]) -> None:
-    """Notes that `task`, the current one, has acquired `held`."""
-    held._task = weakref.ref(task)
-    unreleased = (it for it in _grants.get() if (old := it()) and old._was_lost is None)
-    _grants.set((*unreleased, weakref.ref(held)))
-
-
-def is_of_another_task(held: BaseHeld, task: Task[object]) -> bool:
-    """Whether a task that still runs has acquired `held`, and `task` is not inside that hold."""
-    holder = held._task() if held._task else None
-    if holder is None or holder is task or holder.done():
+def is_shut_out(task: Task[object], visitors: list[Visitor | None]) -> bool:
+    """Whether the current `task` may not join a grant whose holds have these `visitors`."""
+    inside = [it for it in visitors if it and (other := it.task()) and not other.done()]
+    if any(it.task() is task for it in inside):
         return False
-    return all(it() is not held for it in _grants.get())
+    own = [it() for it in _visits.get()]
+    return any(it.visit not in own for it in inside)
+
+
+def enter(task: Task[object], visitors: list[Visitor | None]) -> Visitor | None:
+    """Returns the visitor of the current `task`'s new hold, beside the holds with `visitors`."""
+    if visitors and not any(visitors):
+        return None
+    own = [visit for it in _visits.get() if (visit := it())]
+    visit = next((it.visit for it in reversed(visitors) if it and it.visit in own), None)
+    if visit is None:
+        visit = _Visit()
+        _visits.set(tuple(map(weakref.ref, [*own, visit])))
+    return Visitor(weakref.ref(task), visit)
