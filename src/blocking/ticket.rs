@@ -76,7 +76,8 @@ impl Clerk {
 /// The lock of a ticket, renewed until the guard is released, dropped, lost or detached. See
 /// [`clerk::TicketGuard`].
 #[derive(Debug)]
-#[must_use = "a guard that is dropped releases its lock"]
+#[must_use = "a guard that is dropped releases its lock; \
+              `let _ =` drops it at once, so write `let _guard =`"]
 pub struct TicketGuard {
     // Fields drop in order, and the guard needs the runtime's thread, so the guard comes first.
     guard: clerk::TicketGuard,

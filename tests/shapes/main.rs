@@ -6,6 +6,7 @@
 
 mod blocked;
 mod exit;
+mod logging;
 mod polling;
 mod program;
 mod runtimes;
@@ -42,6 +43,7 @@ fn all_shapes() -> impl Iterator<Item = &'static Shape> {
     [
         blocked::SHAPES,
         exit::SHAPES,
+        logging::SHAPES,
         polling::SHAPES,
         runtimes::SHAPES,
         tickets::SHAPES,

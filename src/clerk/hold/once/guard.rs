@@ -17,7 +17,8 @@ use crate::service::Record;
 
 /// Whether a job has to run.
 #[derive(Debug)]
-#[must_use = "the job may be due, and a guard that is dropped releases its lock"]
+#[must_use = "the job may be due, and a guard that is dropped releases its lock; \
+              `let _ =` drops it at once, so write `let _guard =`"]
 pub enum Once<G = OnceGuard> {
     /// No success is recorded, and the caller holds the job's lock.
     Due(G),
@@ -27,7 +28,8 @@ pub enum Once<G = OnceGuard> {
 
 impl<G> Once<G> {
     /// Returns the guard if the job is due.
-    #[must_use = "a guard that is dropped releases its lock"]
+    #[must_use = "a guard that is dropped releases its lock; \
+                  `let _ =` drops it at once, so write `let _guard =`"]
     pub fn due(self) -> Option<G> {
         match self {
             Self::Due(guard) => Some(guard),
@@ -40,7 +42,8 @@ impl<G> Once<G> {
 ///
 /// Run the job by [`with_guard`](Self::with_guard), or call [`succeed`](Self::succeed) after it has
 /// succeeded. Dropping or releasing the guard records nothing, so the next candidate runs the job.
-#[must_use = "a guard that is dropped releases its lock, and records no success"]
+#[must_use = "a guard that is dropped releases its lock, and records no success; \
+              `let _ =` drops it at once, so write `let _guard =`"]
 pub struct OnceGuard {
     pub(crate) lock: LockGuard,
     pub(super) clerk: Clerk,
