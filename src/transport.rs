@@ -39,6 +39,8 @@ pub use network::{BoxFuture, Network};
 pub(crate) use race::could_not_dial;
 #[cfg(feature = "server")]
 pub(crate) use redial::Redial;
+#[cfg(feature = "quorum")]
+pub(crate) use resolve::name_is_gone;
 pub use resolve::{Resolve, SystemResolver};
 #[cfg(feature = "server")]
 pub(crate) use segments::SmallSegments;

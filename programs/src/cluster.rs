@@ -151,10 +151,13 @@ pub(super) struct Cluster {
 
 /// The network of this machine.
 pub(super) fn network(tls: Option<&Tls>) -> Arc<dyn Network> {
-    let system = Arc::new(SystemNetwork::default());
+    secured(Arc::new(SystemNetwork::default()), tls)
+}
+
+pub(super) fn secured(plain: Arc<dyn Network>, tls: Option<&Tls>) -> Arc<dyn Network> {
     match tls {
-        Some(tls) => tls.over(system),
-        None => system,
+        Some(tls) => tls.over(plain),
+        None => plain,
     }
 }
 

@@ -145,6 +145,16 @@ fn push_list(text: &mut String, key: &str, items: &[impl Serialize]) {
     text.push_str("\n]");
 }
 
+/// Returns the cluster that the text of a backup or an export names, and checks nothing else.
+pub(crate) fn cluster_of(text: &str) -> Option<ClusterId> {
+    #[derive(Deserialize)]
+    struct Named {
+        cluster: String,
+    }
+    let Named { cluster } = serde_json::from_str(text).ok()?;
+    u64::from_str_radix(&cluster, 16).ok().map(ClusterId)
+}
+
 /// Reads a file, or stdin for `-`. Returns what messages call it, and its text.
 pub(crate) fn read_text(kind: FileKind, path: &Path) -> Result<(&Path, String), FileError> {
     if path.as_os_str() == "-" {

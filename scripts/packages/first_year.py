@@ -52,6 +52,7 @@ class FirstYear:
             self.connect_prometheus,
             self.add_policy,
             self.mistype_policy,
+            self.add_backup_identity,
             self.renew,
             self.revoke,
             self.replace_on_the_same_machine,
@@ -148,6 +149,11 @@ class FirstYear:
         self.site.follow([copy])
         self.reload()
 
+    def add_backup_identity(self) -> None:
+        _, copy, *_ = sections("access.md")["Write a policy"]
+        self.site.follow([*sections("backups.md")["An identity for backups"], copy])
+        self.reload()
+
     def renew(self) -> None:
         def serial(name: str) -> str:
             return self.operate(f"openssl x509 -noout -serial -in tls/{name}.pem")
@@ -169,6 +175,8 @@ class FirstYear:
             assert exit_code(client, "lockc run hello -- true") == 0
         used = self.monitor.run("openssl x509 -noout -serial </etc/prometheus/lockd/prometheus.pem")
         assert used == serial("prometheus")
+        used = self.holder.run("openssl x509 -noout -serial </etc/lockc/backup.pem")
+        assert used == serial("backup")
         self.expect_scrapes()
 
     def revoke(self) -> None:
@@ -258,11 +266,7 @@ class FirstYear:
 
     def back_up(self) -> None:
         page = sections("backups.md")
-        _, copy, *_ = sections("access.md")["Write a policy"]
         self.site.places["the backup machine"] = [self.holder]
-        self.site.follow(page["An identity for backups"])
-        self.site.follow([Block(copy.text.replace("lock-c", self.spare.name))])
-        self.reload()
         script, crontab, check = page["An hourly backup"]
         self.site.follow([script])
         # The check cannot wait for the next hour.

@@ -4,6 +4,7 @@
 //! The question is that of `lockc status`, which no access policy denies.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,11 +16,15 @@ use tokio_util::task::AbortOnDropHandle;
 use super::ReachError;
 use crate::rpc::{Batcher, DialError, Purpose, open, without_deadline};
 use crate::service::{Extensible, LockServiceClient, RoleName};
-use crate::transport::{Addr, Network};
+use crate::transport::{Addr, Network, name_is_gone};
 use crate::types::ClusterId;
 
 /// How long a server may take to answer. 3 s: four round trips of 300 ms, and some to spare.
 const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long the look-up of a name may take. 12 s: glibc waits 5 s for each name server that is down,
+/// and knows up to three.
+const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// A listed server has the data of another cluster, or may have it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -39,12 +44,24 @@ pub enum OtherCluster {
          move its data away: only one server is restored, and the others join it empty"
     )]
     HasData(Addr, ClusterId),
-    /// The server hangs, or rejects the connection.
+    /// These servers hang, reject the connection, or have a name that cannot be looked up.
     #[error(
-        "cannot tell whether the server at {0} has the data of another cluster: {1}; remove that \
-         cause, or stop that server"
+        "cannot tell whether these servers have the data of another cluster: {}. Remove each \
+         cause, or stop that server. If its machine is lost for good, remove it from `servers` in \
+         the configuration, or from --servers",
+        with_causes(.0)
     )]
-    Unknown(Addr, String),
+    Unknown(Vec<(Addr, String)>),
+}
+
+fn with_causes(servers: &[(Addr, String)]) -> impl fmt::Display {
+    fmt::from_fn(move |f| {
+        for (index, (address, why)) in servers.iter().enumerate() {
+            let comma = if index == 0 { "" } else { ", " };
+            write!(f, "{comma}{address} ({why})")?;
+        }
+        Ok(())
+    })
 }
 
 /// The servers of a list, and the ways to reach them.
@@ -54,8 +71,8 @@ pub struct ListedServers {
     pub addresses: Vec<Addr>,
     /// The network that they are asked over.
     pub network: Arc<dyn Network>,
-    /// The same without TLS. A lost machine is as silent as a server that hangs in a handshake, but
-    /// it accepts no connection.
+    /// The network below the TLS of `network`, so both know the same names. A lost machine is as
+    /// silent as a server that hangs in a handshake, but it accepts no connection.
     pub plain: Arc<dyn Network>,
 }
 
@@ -64,12 +81,28 @@ impl ListedServers {
     ///
     /// # Errors
     ///
-    /// [`OtherCluster`]. A server that serves is named before any other.
+    /// [`OtherCluster`]. A server that serves is named before one that has data, and that before
+    /// the unknown ones.
     ///
     /// # Cancel safety
     ///
     /// Safe: it changes nothing.
     pub async fn check(&self, own: Option<ClusterId>) -> Result<(), OtherCluster> {
+        let mut unknown = Vec::new();
+        for found in self.findings(own).await {
+            match found {
+                OtherCluster::Unknown(servers) => unknown.extend(servers),
+                known => return Err(known),
+            }
+        }
+        if unknown.is_empty() {
+            return Ok(());
+        }
+        Err(OtherCluster::Unknown(unknown))
+    }
+
+    /// Returns what speaks against each server. A server that serves is the only finding.
+    pub(crate) async fn findings(&self, own: Option<ClusterId>) -> Vec<OtherCluster> {
         let check = |(index, it)| self.check_one(it, own).map_err(move |found| (index, found));
         let checks = self.addresses.iter().enumerate().map(check);
         let mut checks: FuturesUnordered<_> = checks.collect();
@@ -78,28 +111,58 @@ impl ListedServers {
         while let Some(checked) = checks.next().await {
             match checked {
                 Ok(()) => {}
-                Err((_, serves @ OtherCluster::Serves(..))) => return Err(serves),
+                Err((_, serves @ OtherCluster::Serves(..))) => return vec![serves],
                 Err((index, other)) => drop(found.insert(index, other)),
             }
         }
-        found.into_values().next().map_or(Ok(()), Err)
+        found.into_values().collect()
+    }
+
+    /// Returns a server that serves a cluster other than `own`, if one says so within [`TIMEOUT`].
+    pub(crate) async fn find_serving(&self, own: ClusterId) -> Option<(Addr, ClusterId)> {
+        let ask = |it| timeout(TIMEOUT, self.ask(it, Some(own)));
+        let mut answers: FuturesUnordered<_> = self.addresses.iter().map(ask).collect();
+        while let Some(answer) = answers.next().await {
+            if let Ok(Ok(Some(OtherCluster::Serves(address, cluster)))) = answer {
+                return Some((address, cluster));
+            }
+        }
+        None
+    }
+
+    /// Returns whether the name in `address` exists, or why that is unknown.
+    async fn exists(&self, address: &Addr) -> Result<bool, String> {
+        let look_up = async {
+            match self.plain.locate(address).await {
+                Ok(()) => Ok(true),
+                Err(_) if name_is_gone(address).await => Ok(false),
+                Err(error) => Err(error.to_string()),
+            }
+        };
+        let hangs = |_| Err("the look-up of its name hangs".to_owned());
+        timeout(LOOK_UP_TIMEOUT, look_up)
+            .await
+            .unwrap_or_else(hangs)
     }
 
     async fn check_one(&self, address: &Addr, own: Option<ClusterId>) -> Result<(), OtherCluster> {
         use DialError::{Broken, NotAsked, Refused, Unreachable};
+        let unknown = |why| OtherCluster::Unknown(vec![(address.clone(), why)]);
+        if !self.exists(address).await.map_err(unknown)? {
+            return Ok(());
+        }
         let (asked, connected) = tokio::join!(
             timeout(TIMEOUT, self.ask(address, own)),
             timeout(TIMEOUT, self.plain.connect(address).map_ok(drop))
         );
         let accepts = matches!(connected, Ok(Ok(())));
-        let unknown = |why| Err(OtherCluster::Unknown(address.clone(), why));
         match asked {
             Ok(Ok(other)) => other.map_or(Ok(()), Err),
             // A proxy accepts the connection for a server that is down, and then closes it.
             Ok(Err(ReachError::Dial(Refused(_) | NotAsked(_) | Broken(_)))) => Ok(()),
             Ok(Err(ReachError::Dial(Unreachable(_)))) | Err(_) if !accepts => Ok(()),
-            Ok(Err(error)) => unknown(error.to_string()),
-            Err(_) => unknown("no answer".to_owned()),
+            Ok(Err(error)) => Err(unknown(error.to_string())),
+            Err(_) => Err(unknown("no answer".to_owned())),
         }
     }
 

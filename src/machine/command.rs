@@ -214,7 +214,10 @@ impl Command {
     }
 
     /// How many of the first `commands` go into a batch of `limit` bytes. The first always does.
-    pub(crate) fn batch_length<'a>(commands: impl Iterator<Item = &'a Self>, limit: usize) -> usize {
+    pub(crate) fn batch_length<'a>(
+        commands: impl Iterator<Item = &'a Self>,
+        limit: usize,
+    ) -> usize {
         let mut bytes = 0;
         let fits = |command: &&Self| {
             let is_first = bytes == 0;

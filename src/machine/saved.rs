@@ -225,6 +225,21 @@ impl SavedState {
         }
     }
 
+    /// Counts the records and the retained locks whose time is over at `start`.
+    #[must_use]
+    pub fn expired(&self, start: UnixTime) -> SavedContents {
+        let retained = self.machine.retained.iter();
+        let expired =
+            retained.filter(|(token, _)| self.left_at(*token, start) == Some(Retention::ZERO));
+        let (records, others): (Vec<_>, Vec<_>) =
+            expired.partition(|(_, it)| record::split(&it.name).is_some());
+        SavedContents {
+            records: records.len() as u64,
+            unowned: 0,
+            retained: others.len() as u64,
+        }
+    }
+
     /// The lock and the lease of each grant to a session, in the order of the grants.
     pub fn leases(&self) -> impl Iterator<Item = (LockName, Duration)> {
         self.holds().into_values().map(|it| (it.name, it.lease))
@@ -276,20 +291,24 @@ impl SavedState {
 
     /// Takes the time until `start` off each retention, and ends those that have none left.
     fn count_down(&mut self, start: UnixTime) {
-        let Countdowns { by_token, others } = &self.countdowns;
         let tokens: Vec<_> = self.machine.retentions().map(|(token, _)| token).collect();
         for token in tokens {
-            let Some((left, record)) = self.machine.time_left(token) else {
-                continue;
-            };
-            if record == Some(Lifetime::FOREVER) {
-                continue;
+            if let Some(left) = self.left_at(token, start) {
+                self.machine.apply(&Command::Elapse { token, left }, ISSUER);
             }
-            let counted = by_token.get(&token).unwrap_or(others);
-            let left = left.saturating_sub(least_time(start.0.saturating_sub(counted.0)));
-            let left = retention(record, left);
-            self.machine.apply(&Command::Elapse { token, left }, ISSUER);
         }
+    }
+
+    /// What is left of a retention at `start`. None if it does not count down.
+    fn left_at(&self, token: Token, start: UnixTime) -> Option<Retention> {
+        let (left, record) = self.machine.time_left(token)?;
+        if record == Some(Lifetime::FOREVER) {
+            return None;
+        }
+        let Countdowns { by_token, others } = &self.countdowns;
+        let counted = by_token.get(&token).unwrap_or(others);
+        let left = left.saturating_sub(least_time(start.0.saturating_sub(counted.0)));
+        Some(retention(record, left))
     }
 
     fn holds(&self) -> BTreeMap<Token, Hold> {

@@ -44,6 +44,25 @@ impl Resolve for SystemResolver {
     }
 }
 
+/// Whether the system's resolver answers that the host of `addr` does not exist, or has no address.
+/// A resolver that fails gives no such answer.
+#[cfg(feature = "quorum")]
+pub(crate) async fn name_is_gone(addr: &super::Addr) -> bool {
+    use dns_lookup::LookupErrorKind::{NoData, NoName};
+
+    use super::addr::{Host, host_and_port};
+
+    let super::Addr::Tcp(host_port) = addr else {
+        return false;
+    };
+    let Ok((Host::Name(host), _)) = host_and_port(host_port) else {
+        return false;
+    };
+    let host = host.to_owned();
+    let failure = move || Ok(dns_lookup::lookup_host(&host).err().map(|it| it.kind()));
+    matches!(detached(&THREADS, failure).await, Ok(Some(NoName | NoData)))
+}
+
 /// Runs `look_up` on a detached thread, limited by `threads`. A look-up cannot be interrupted, so
 /// in Tokio's blocking pool it would delay the shutdown of the runtime.
 async fn detached<T: Send + 'static>(

@@ -1,6 +1,6 @@
 //! `lockc backup`.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
 use std::iter::successors;
 use std::path::{Path, PathBuf};
@@ -14,14 +14,18 @@ use crate::exit::{Exit, complain};
 use crate::records::Success;
 use crate::saved::{self, Backup};
 use lockservice::internals::user_file::FileKind;
+use lockservice::types::ClusterId;
 
 const EXAMPLES: &str = "\
 Examples:
   lockc backup \"backup-$(date +%s).json\"
   lockc backup backup.json && gzip --force backup.json
 
-Keep the earlier backups: after the servers have lost their state, a backup
-succeeds too, and has nothing. `lockd restore FILE --dry-run` verifies one.";
+After the servers have lost their state, a backup succeeds too, and has
+nothing. So a backup of another cluster is not replaced, but renamed: from
+backup.json to backup.ID.json, with the id of its cluster.
+
+`lockd restore FILE --dry-run` verifies a backup.";
 
 /// How many symbolic links the system follows in one path.
 const MAX_LINKS: usize = 40;
@@ -35,10 +39,10 @@ pub(super) struct BackupOptions {
 }
 
 pub(super) async fn run(mut client: LazyClient, options: &BackupOptions) -> Exit {
-    let text = take(&mut client).await;
+    let taken = take(&mut client).await;
     client.close().await;
-    let text = match text {
-        Ok(text) => text,
+    let (text, cluster) = match taken {
+        Ok(taken) => taken,
         Err(failure) => return failure.report(),
     };
     let path = &options.file;
@@ -48,7 +52,7 @@ pub(super) async fn run(mut client: LazyClient, options: &BackupOptions) -> Exit
         // A reader that has gone has no backup, so that is an error too.
         print(&text).await.map_err(|error| error.to_string())
     } else {
-        replace(path, &text).map_err(|error| error.to_string())
+        replace(path, &text, cluster).map_err(|error| error.to_string())
     };
     written.map_or_else(
         |why| {
@@ -63,7 +67,7 @@ pub(super) async fn run(mut client: LazyClient, options: &BackupOptions) -> Exit
     )
 }
 
-async fn take(client: &mut LazyClient) -> Result<String, Failure> {
+async fn take(client: &mut LazyClient) -> Result<(String, ClusterId), Failure> {
     let Listing {
         locks,
         cluster,
@@ -76,12 +80,13 @@ async fn take(client: &mut LazyClient) -> Result<String, Failure> {
         ..Backup::of(&locks, highest_token)
     };
     let records: Vec<_> = locks.iter().flat_map(Success::retained).collect();
-    Ok(saved::format(&records, Some(&backup), cluster, date))
+    let text = saved::format(&records, Some(&backup), cluster, date);
+    Ok((text, cluster))
 }
 
 /// Replaces a file durably, so that a failure or a crash leaves the old one. Only the owner may
 /// read the new one.
-fn replace(path: &Path, text: &str) -> io::Result<()> {
+fn replace(path: &Path, text: &str, cluster: ClusterId) -> io::Result<()> {
     // A rename would replace a link or a device, and not write to it.
     let path = match path.canonicalize() {
         Ok(existing) if existing.is_file() && !is_descriptor(path) => existing,
@@ -101,8 +106,32 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
         .tempfile_in(directory)?;
     writeln!(file, "{text}")?;
     file.as_file().sync_all()?;
+    set_aside_if_foreign(&path, cluster)?;
     file.persist(&path)?;
     File::open(directory)?.sync_all()
+}
+
+/// Renames the file at `path` if it has the state of a cluster other than `own`. After a loss, that
+/// may be the last good backup.
+fn set_aside_if_foreign(path: &Path, own: ClusterId) -> io::Result<()> {
+    let text = FileKind::BACKUP.read_text(path).ok();
+    let other = text.and_then(|it| saved::cluster_of(&it));
+    let Some(other) = other.filter(|it| *it != own) else {
+        return Ok(());
+    };
+    let kept = path
+        .with_extension("")
+        .with_added_extension(other.to_string());
+    let kept = kept.with_added_extension(path.extension().unwrap_or_default());
+    fs::rename(path, &kept)?;
+    let message = format!(
+        "{} was a backup of cluster {other}, and the servers have cluster {own} now, as after a \
+         loss or a restore; it is kept as {}",
+        path.display(),
+        kept.display()
+    );
+    complain("lockc", &message);
+    Ok(())
 }
 
 /// Whether `path` stands for an open descriptor, as `/dev/stdout` does. The file behind it is its

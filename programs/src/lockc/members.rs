@@ -216,6 +216,12 @@ async fn init(cluster: &Cluster, timeout: Duration) -> Result<ClusterId, Failure
         return Err(Failure::Count(addresses.len(), cluster.servers.clone()));
     }
     let id = survey?.form().await?;
+    let state = if exists {
+        "these servers had that cluster already, and it keeps its locks and records"
+    } else {
+        "these servers were empty, so their cluster is new, and has no locks or records"
+    };
+    complain("lockc", &state);
     if !exists && addresses.len() == 1 {
         complain(
             "lockc",

@@ -6,7 +6,6 @@
 mod source;
 
 use std::fmt::Write as _;
-use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use humantime::format_duration;
@@ -15,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use self::source::{ReadError, Source};
 use super::args::{Cli, RestoreArgs, ServerOptions};
 use super::{hint, prepare};
-use crate::cluster::network;
+use crate::cluster::secured;
 use crate::escape::{escaped, quoted};
 use crate::exit::{Exit, block_on, complain};
 use crate::output::answer;
@@ -25,7 +24,7 @@ use lockservice::internals::administration::{ListedServers, OtherCluster};
 use lockservice::internals::restore::{PendingRestore, RestorePlan, TargetError};
 use lockservice::internals::server::MemberOptions;
 use lockservice::server::BindError;
-use lockservice::transport::{Addr, SystemNetwork};
+use lockservice::transport::Addr;
 use lockservice::types::{ClusterId, LockName};
 
 /// How often the progress of the wait is drawn.
@@ -88,8 +87,8 @@ async fn execute(cli: &Cli, args: &RestoreArgs) -> Result<Exit, RestoreError> {
     let address = options.address()?;
     let listed = ListedServers {
         addresses: [std::slice::from_ref(address), &others(options, address)].concat(),
-        network: network(trust.tls.as_ref()),
-        plain: Arc::new(SystemNetwork::default()),
+        network: secured(options.network.clone(), trust.tls.as_ref()),
+        plain: options.network.clone(),
     };
 
     // The target comes first, because the server that answers may be that of a finished restore.

@@ -72,6 +72,11 @@ impl Membership {
         self.voters.iter().any(|voters| voters.contains(&member))
     }
 
+    /// Whether `member` has a vote, and no other has one.
+    pub(super) fn is_sole_voter(&self, member: MemberId) -> bool {
+        self.votes(member) && self.voters.iter().flatten().all(|it| *it == member)
+    }
+
     /// Whether this is a joint configuration.
     pub(super) const fn is_changing(&self) -> bool {
         self.voters.len() > 1

@@ -101,8 +101,9 @@ impl Shared {
             }
             return;
         };
-        // `report_raft_state` logs a missing cluster, and `report_timing` logs a stalled disk.
-        if matches!(outage, Outage::NoCluster | Outage::Stalled) {
+        // `report_raft_state` logs a missing cluster, and `report_timing` logs a stalled disk. A
+        // warning while the member asks would delay the one with the answer by a minute.
+        if matches!(outage, Outage::NoCluster | Outage::Stalled | Outage::Asking) {
             return;
         }
         match (episode.lasts(now), outage) {

@@ -108,6 +108,18 @@ pub(super) enum Outage {
     NoCluster,
     #[error("it was restored, and {0}")]
     Restored(OtherCluster),
+    #[error("it is the only voter, and first asks the listed servers for another cluster")]
+    Asking,
+    #[error(
+        "it is the only voter of cluster {own}, and cluster {other} serves at {address}. Both \
+         would grant the same locks, so it waits until all servers of that cluster are stopped. \
+         Decide which one to keep, as \"Two clusters\" in the manual says"
+    )]
+    TwoClusters {
+        own: ClusterId,
+        other: ClusterId,
+        address: Addr,
+    },
     #[error("{}", Obstacle::Removed)]
     Removed,
     #[error("the disk has stalled")]
@@ -242,7 +254,8 @@ impl Shared {
         let consensus = self.consensus.get()?;
         let mut peers = diagnosis.peers.iter();
         match diagnosis.role.as_ref().err()? {
-            Outage::Restored(OtherCluster::Serves(_, cluster)) => Some(*cluster),
+            Outage::Restored(OtherCluster::Serves(_, other))
+            | Outage::TwoClusters { other, .. } => Some(*other),
             // The other cluster may be the old one, which has returned, and this one has holders.
             Outage::Displaced(_) if self.has_served.load(Ordering::Relaxed) => None,
             Outage::Displaced(_) => peers.find_map(|it| consensus.displaced_by(it.member)),
@@ -251,9 +264,9 @@ impl Shared {
     }
 
     fn outage(&self, consensus: &Consensus, peers: &[PeerStatus]) -> Outage {
-        let other_cluster = locked(&self.other_cluster).clone();
-        if let Some(other) = other_cluster {
-            return Outage::Restored(other);
+        let held_up = locked(&self.held_up).clone();
+        if let Some(outage) = held_up {
+            return outage;
         }
         if let Some(peer) = peers.iter().find(|it| consensus.is_displaced(it.member)) {
             return Outage::Displaced(peer.address.clone());

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
-use crate::cluster::network;
+use crate::cluster::{network, secured};
 use crate::lockd::args::{Cli, ServerOptions};
 use crate::lockd::reload::TrustFiles;
 use lockservice::clerk::{ServerReport, status_at, status_of};
@@ -32,7 +32,7 @@ pub(super) async fn check_only_cluster(
 ) -> Result<(), OtherCluster> {
     let listed = ListedServers {
         addresses: options.servers.clone(),
-        network: network(trust.tls.as_ref()),
+        network: secured(options.network.clone(), trust.tls.as_ref()),
         plain: options.network.clone(),
     };
     listed.check(Some(own)).await

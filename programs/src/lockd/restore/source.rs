@@ -113,7 +113,24 @@ impl Source {
         let path = escaped(&path);
         let date = self.describe_date(now);
         let leases = self.describe_leases(args);
-        format!("{path} is {kind}{cluster}.\n{date}.\nIt has {has}.\n{leases}")
+        let expired = self.describe_expired(args, now);
+        format!("{path} is {kind}{cluster}.\n{date}.\nIt has {has}.\n{expired}{leases}")
+    }
+
+    /// A clock that is ahead drops records, and their jobs run again.
+    fn describe_expired(&self, args: &RestoreArgs, now: SystemTime) -> String {
+        let start = now + args.wait.unwrap_or_default();
+        let expired = self.state.expired(start.into());
+        if expired.records + expired.retained == 0 {
+            return String::new();
+        }
+        format!(
+            "Of these, {} and {} will have expired by this machine's clock, which shows {}. They \
+             are not restored, so check that clock.\n",
+            counted(expired.records, "record"),
+            counted(expired.retained, "retained lock"),
+            stamp(now),
+        )
     }
 
     fn describe_date(&self, now: SystemTime) -> String {

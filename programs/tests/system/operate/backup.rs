@@ -56,6 +56,51 @@ async fn a_backup_is_silent_private_and_has_all_but_the_owned_locks() {
 }
 
 #[tokio::test]
+async fn a_backup_after_a_loss_keeps_the_last_good_one() {
+    for hosts in [&CLUSTER[..1], PAIR] {
+        let mut site = Site::start(hosts).await;
+        let same = "mkdir saves; lockc backup saves/b.json; lockc lock pause";
+        site.sh(same);
+        assert_eq!(
+            site.sh("lockc backup saves/b.json 2>&1; ls saves"),
+            "b.json"
+        );
+        let good = site.json("cat saves/b.json");
+        site.kill_all();
+        site.sh("rm -rf data?");
+        site.start_all().await;
+        site.initialize().await;
+
+        let kept = format!("b.{}.json", good["cluster"].as_str().expect("an id"));
+        site.exits("lockc backup saves/b.json", 0, &[&kept]).await;
+        assert_eq!(site.sh("lockc backup saves/b.json 2>&1"), "");
+        assert_eq!(site.sh("ls -A saves | wc -l"), "2");
+        assert_eq!(site.json(&format!("cat saves/{kept}")), good);
+        assert_eq!(site.json("cat saves/b.json")["unowned"], json!([]));
+    }
+}
+
+#[tokio::test]
+async fn a_restore_counts_the_records_that_its_clock_drops() {
+    let site = Site::start(&CLUSTER[..1]).await;
+    site.sh(STATE);
+    let dry_run = |hours: u64| {
+        let mut export = site.json("lockc jobs export");
+        let date = export["exported_at"].as_u64().expect("a date");
+        export["exported_at"] = json!(date - hours * 3_600);
+        std::fs::write(site.path().join("export"), export.to_string()).expect("a file");
+        site.sh("lockd restore export --dry-run")
+    };
+    let said = dry_run(25);
+    assert!(said.contains("It has 2 records"), "{said}");
+    let expired = "1 record and 0 retained locks will have expired by this machine's clock";
+    assert!(said.contains(expired), "{said}");
+    assert!(!dry_run(23).contains("expired"));
+    site.exits("lockc members init", 0, &["keeps its locks"])
+        .await;
+}
+
+#[tokio::test]
 async fn a_backup_that_fails_keeps_the_old_file_and_leaves_no_other() {
     let mut site = Site::start(&CLUSTER[..1]).await;
     site.sh("mkdir saves; lockc backup saves/last; lockc lock newer");

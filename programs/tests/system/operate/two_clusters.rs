@@ -7,6 +7,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use super::site::{CLUSTER, Site};
+use crate::support::preload;
 
 const HELD_BACK: &str = "it was restored, and";
 
@@ -138,12 +139,113 @@ async fn a_restored_server_waits_for_one_that_hangs_or_rejects_it_but_not_for_an
     site.kill(2);
     site.exits("lockc lock pause", 1, &[]).await;
 
-    // Only the first start asks.
+    // A server that hangs holds up only the first start.
     site.signal(1, Signal::STOP);
     site.terminate(0).await;
     site.start_one(0).await;
     let unlock = format!("lockc --servers {} unlock pause", site.addresses[0]);
     site.sh(&unlock);
+}
+
+#[tokio::test]
+async fn a_restored_server_that_has_served_waits_while_a_later_restore_serves() {
+    const WAITS: &str = "Both would grant the same locks";
+    let mut site = saved().await;
+    site.kill_all();
+    let mut clusters = Vec::new();
+    for server in [0, 1] {
+        restore(&site, server);
+        site.start_one(server).await;
+        let address = &site.addresses[server];
+        site.sh(&format!("lockc --servers {address} lock of-{server}"));
+        clusters.push(status_of(&site, server)["cluster"].take());
+        site.terminate(server).await;
+    }
+    site.start_one(1).await;
+    site.exits("lockc lock of-1", 1, &[]).await;
+    site.start_one(0).await;
+    site.logs(0, WAITS).await;
+    let log = site.log(0);
+    let names = |it: &Value| log.contains(it.as_str().expect("an id"));
+    assert!(
+        clusters.iter().all(names) && !log.contains("empty"),
+        "{log}"
+    );
+    site.exits("lockc lock of-1", 1, &[]).await;
+
+    // It outwaits a stall of the other cluster, which ends none of its holders.
+    site.signal(1, Signal::STOP);
+    let alone = format!("lockc --servers {} --no-discovery", site.addresses[0]);
+    site.exits(&format!("{alone} --timeout 6s lock of-1"), 69, &[])
+        .await;
+    site.kill(1);
+    site.exits("lockc lock of-0", 1, &[]).await;
+    site.terminate(0).await;
+    site.start_one(0).await;
+    site.exits("lockc lock of-0", 1, &[]).await;
+}
+
+/// A resolver for which `down.test` fails temporarily, and `gone.test` does not exist.
+const RESOLVER: &str = r#"
+#define _GNU_SOURCE
+#include <dlfcn.h>
+#include <netdb.h>
+#include <string.h>
+typedef const struct addrinfo *Hints;
+int getaddrinfo(const char *host, const char *port, Hints hints, struct addrinfo **found) {
+    if (host && strstr(host, "down.test")) return EAI_AGAIN;
+    if (host && strstr(host, "gone.test")) return EAI_NONAME;
+    __typeof__(&getaddrinfo) next = dlsym(RTLD_NEXT, "getaddrinfo");
+    return next(host, port, hints, found);
+}
+"#;
+
+#[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
+async fn a_name_that_cannot_be_looked_up_holds_a_restore_up_unless_it_does_not_exist() {
+    let mut site = Site::start(&CLUSTER[..1]).await;
+    site.sh("lockc lock pause; lockc backup saved.json");
+    site.kill(0);
+    site.sh("rm -r data0");
+    let library = preload::compile(&site, RESOLVER);
+    let own = site.addresses[0].clone();
+    let line = site.restore_line(0, "saved.json --wait 100ms");
+    let restore = |others| format!("LD_PRELOAD={library} {line} --servers {own},{others}");
+    let down = "a.down.test:1,b.down.test:1";
+    let said = [
+        "a.down.test:1 (",
+        "b.down.test:1 (",
+        "remove it from `servers`",
+    ];
+    site.exits(&restore(down), 69, &said).await;
+    site.exits(&restore("gone.test:1"), 0, &[]).await;
+
+    let lockd = site.lockd(0).env("LD_PRELOAD", &library);
+    let lockd = lockd.args(["--servers", &format!("{own},{down}")]);
+    site.serve(0, lockd).await;
+    site.logs(0, said[2]).await;
+    assert!(!site.log(0).contains("election"), "{}", site.log(0));
+    site.kill(0);
+    site.start_one(0).await;
+    site.exits("lockc lock pause", 1, &[]).await;
+}
+
+#[tokio::test]
+async fn a_server_that_was_restored_with_another_address_takes_members_under_a_policy() {
+    let mut site = saved().await;
+    site.kill_all();
+    let elsewhere = site.elsewhere(0);
+    site.sh(&format!(
+        "rm -r data?; unset LOCK_TLS_CA LOCK_TLS_CERT LOCK_TLS_KEY
+         LOCK_SERVERS={elsewhere} lockd restore saved.json --wait 100ms --data-dir data0 \
+         --listen {elsewhere}"
+    ));
+    site.start_one(0).await;
+    site.join(1).await;
+    site.join(2).await;
+    site.until_whole().await;
+    let members = site.sh("lockc members list");
+    assert!(!members.contains(&elsewhere), "{members}");
 }
 
 #[tokio::test]
