@@ -80,8 +80,8 @@ impl Group {
         members.filter(|(_, it)| !it.is_zombie).collect()
     }
 
-    /// Whether no member runs, or was about to. A listing is not atomic: one member may wake another
-    /// that was read before it. So there are two.
+    /// Whether no member runs, or was about to. A listing is not atomic: one member may wake
+    /// another that was read before it. So there are two.
     pub(super) fn is_at_rest(self) -> bool {
         (0..2).all(|_| !self.running().values().any(|it| it.is_busy))
     }

@@ -417,6 +417,7 @@ mod tests {
                 started: tick.try_into().expect("not negative"),
                 is_zombie: false,
                 is_busy: false,
+                is_stopped: false,
             };
             (Pid::from_raw(pid).expect("not zero"), process)
         };

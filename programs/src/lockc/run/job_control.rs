@@ -3,7 +3,11 @@
 //!
 //! The kernel answers a read from the background with SIGTTIN to the reader's whole group, which
 //! stops the command, the [`Sentinel`], or both. The group is continued only once it has come to
-//! rest: runuser(1) stops itself when it has seen its child stop, and would miss an earlier SIGCONT.
+//! rest: runuser(1) stops itself when it has seen its child stop, and would miss an earlier
+//! SIGCONT.
+//!
+//! A run in the background is suspended only if its command is. timeout(1) runs on while its child
+//! waits for the terminal, and so must the run, which then lends the terminal as soon as it can.
 
 use std::io;
 use std::mem;
@@ -13,12 +17,16 @@ use rustix::process::{Pid, Signal, WaitStatus};
 use tokio::time::Instant;
 
 use super::group::Group;
-use super::sentinel::{self, Sentinel};
+use super::sentinel::{self, Message, Sentinel};
 use super::signals::suspend_job;
 use super::terminal::Terminal;
 
 /// How long to wait for a group to come to rest, in case a member ignores the signal and works on.
 const SETTLING: Duration = Duration::from_millis(500);
+
+/// How often a run in the background checks whether it has the terminal to lend. A shell's `fg`
+/// sends no signal to a job that runs.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The terminal of a run, and what the command's group has asked of it.
 #[derive(Debug)]
@@ -26,10 +34,20 @@ pub(super) struct JobControl {
     terminal: Terminal,
     group: Group,
     sentinel: Option<Sentinel>,
-    /// Since when the group is stopped because it wants the terminal.
-    wanted_since: Option<Instant>,
+    wish: Option<Wish>,
     /// Whether SIGTSTP, which a terminal sends at Ctrl-Z, was forwarded to the command.
     has_forwarded_suspend: bool,
+}
+
+/// The group seems to be stopped because it wants the terminal.
+#[derive(Debug, Clone, Copy)]
+struct Wish {
+    since: Instant,
+    /// Whether the command or the sentinel was stopped by SIGTTIN or SIGTTOU.
+    is_certain: bool,
+    is_command_stopped: bool,
+    /// When to try again, if this process had no terminal to lend.
+    retry_at: Option<Instant>,
 }
 
 /// What the terminal had to do with the end of a command.
@@ -47,7 +65,7 @@ impl JobControl {
             terminal: Terminal::open()?,
             group,
             sentinel: None,
-            wanted_since: None,
+            wish: None,
             has_forwarded_suspend: false,
         })
     }
@@ -66,9 +84,9 @@ impl JobControl {
         self.has_forwarded_suspend = true;
     }
 
-    /// Whether [`Self::grant_if_settled`] has something to do.
-    pub(super) const fn is_wanted(&self) -> bool {
-        self.wanted_since.is_some()
+    /// When to call [`Self::grant_if_settled`] next. `soon` is the time for a group that settles.
+    pub(super) fn next_check(&self, soon: Instant) -> Option<Instant> {
+        self.wish.map(|it| it.retry_at.unwrap_or(soon))
     }
 
     /// Handles that a child has stopped or ended. Returns true if that shows Ctrl-C.
@@ -79,7 +97,9 @@ impl JobControl {
         match status.stopping_signal() {
             Some(by) if for_terminal.contains(&by) && (is_command || is_sentinel) => {
                 self.has_forwarded_suspend = false;
-                self.wanted_since.get_or_insert_with(Instant::now);
+                let wish = self.wish();
+                wish.is_certain = true;
+                wish.is_command_stopped |= is_command;
             }
             Some(by) if is_command => self.suspended(by),
             None if is_sentinel => {
@@ -88,7 +108,7 @@ impl JobControl {
                 if sentinel::saw_ctrl_c(status) {
                     let _ = self.start_sentinel();
                     if self.terminal.is_lent() {
-                        self.pass_ctrl_c_on();
+                        self.tell_outer(Message::CtrlC);
                         return true;
                     }
                 }
@@ -98,23 +118,51 @@ impl JobControl {
         false
     }
 
-    /// Lends the terminal to a group that wants it, or else suspends the run until it can.
+    fn wish(&mut self) -> &mut Wish {
+        self.wish.get_or_insert_with(|| Wish {
+            since: Instant::now(),
+            is_certain: false,
+            is_command_stopped: false,
+            retry_at: None,
+        })
+    }
+
+    /// Lends the terminal to a group that wants it, or else waits until it can.
     pub(super) fn grant_if_settled(&mut self, now: Instant) {
-        let is_due = |since: &mut Instant| now >= *since + SETTLING || self.group.is_at_rest();
-        if self.wanted_since.take_if(is_due).is_none() {
+        let is_due = |wish: &mut Wish| now >= wish.since + SETTLING || self.group.is_at_rest();
+        let Some(wish) = self.wish.take_if(is_due) else {
+            return;
+        };
+        if !wish.is_certain && !self.has_stopped_with_child() {
             return;
         }
         if self.terminal.lend(self.group) {
             return self.group.send(Signal::CONT);
         }
-        // SIGTTIN tells the process that controls the terminal, such as the shell, that this job
-        // wants the terminal.
-        self.suspend(Signal::TTIN);
+        if wish.is_command_stopped {
+            // SIGTTIN tells the process that controls the terminal, such as the shell, that this
+            // job wants the terminal.
+            return self.suspend(Signal::TTIN);
+        }
+        if wish.retry_at.is_none() {
+            self.tell_outer(Message::WantsTerminal);
+        }
+        let retry_at = Some(now + RETRY_INTERVAL);
+        self.wish = Some(Wish { retry_at, ..wish });
     }
 
-    /// Takes the terminal back, and ends the sentinel, because the command has ended.
-    pub(super) fn finish(&mut self) -> AtExit {
-        self.wanted_since = None;
+    /// Whether a member beside the command is stopped, but not the sentinel. A shell asks for the
+    /// terminal by sending SIGTTIN itself, and one of another user may not signal the sentinel.
+    fn has_stopped_with_child(&self) -> bool {
+        let mut stopped = self.group.running();
+        stopped.retain(|pid, it| it.is_stopped && *pid != self.group.leader());
+        let is_sentinel_stopped = |it: &Sentinel| stopped.contains_key(&it.pid());
+        !stopped.is_empty() && !self.sentinel.as_ref().is_none_or(is_sentinel_stopped)
+    }
+
+    /// Takes the terminal back, and ends the sentinel, because the command has `ended`.
+    pub(super) fn finish(&mut self, ended: WaitStatus) -> AtExit {
+        self.wish = None;
         let had_terminal = self.terminal.take_back();
         let status = match self.sentinel.take() {
             Some(sentinel) if had_terminal => sentinel.dismiss(),
@@ -125,8 +173,9 @@ impl JobControl {
             None => None,
         };
         let saw_ctrl_c = status.is_some_and(sentinel::saw_ctrl_c);
-        if saw_ctrl_c {
-            self.pass_ctrl_c_on();
+        // A prompt that reads the key itself then dies of a SIGINT of its own.
+        if saw_ctrl_c || had_terminal && ended.terminating_signal() == Some(Signal::INT.as_raw()) {
+            self.tell_outer(Message::CtrlC);
         }
         AtExit {
             had_terminal,
@@ -134,9 +183,9 @@ impl JobControl {
         }
     }
 
-    fn pass_ctrl_c_on(&self) {
+    fn tell_outer(&self, message: Message) {
         if let Some(home) = self.home() {
-            sentinel::tell_outer(Group::led_by(home));
+            sentinel::tell_outer(Group::led_by(home), message);
         }
     }
 
@@ -144,8 +193,10 @@ impl JobControl {
     fn suspended(&mut self, by: i32) {
         let for_job = mem::take(&mut self.has_forwarded_suspend);
         let is_meant = by != Signal::STOP.as_raw() || self.terminal.is_lent() || for_job;
-        if is_meant && !self.is_wanted() {
+        if is_meant && self.wish.is_none() {
             self.suspend(Signal::STOP);
+        } else {
+            self.wish().is_command_stopped = true;
         }
     }
 

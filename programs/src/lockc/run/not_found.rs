@@ -7,8 +7,8 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 /// The commands that exist only inside a shell, and that people put before a program.
-const BUILTINS: [&str; 10] = [
-    ".", "cd", "command", "eval", "exec", "export", "set", "source", "ulimit", "umask",
+const BUILTINS: [&str; 9] = [
+    "cd", "command", "eval", "exec", "export", "set", "source", "ulimit", "umask",
 ];
 
 /// How much of a script's first line Linux reads.
@@ -19,7 +19,7 @@ const SHEBANG_BYTES: u64 = 256;
 pub(super) enum NotFound {
     #[error("its first line ends with CRLF; convert it to Unix line endings, as with dos2unix")]
     CarriageReturn,
-    #[error("the interpreter in its first line, `{0}`, was not found")]
+    #[error("the interpreter in its first line, `{0}`, was not found, or lacks its loader")]
     Interpreter(String),
     #[error("the file exists, but its loader does not; it may be built for another system")]
     Loader,
@@ -66,5 +66,6 @@ fn find(program: &OsStr) -> Option<PathBuf> {
 }
 
 fn is_shell_syntax(word: &str) -> bool {
-    BUILTINS.contains(&word) || word.contains(['=', ' ', ';', '|', '&', '$', '>'])
+    let is_assignment = word.split_once('=').is_some_and(|it| !it.0.contains('/'));
+    BUILTINS.contains(&word) || is_assignment || word.contains([' ', ';', '|', '&', '$', '>'])
 }

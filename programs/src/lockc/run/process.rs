@@ -34,6 +34,8 @@ pub(super) struct Process {
     pub(super) is_zombie: bool,
     /// Whether it runs, or waits only for a processor or a disk.
     pub(super) is_busy: bool,
+    /// Whether a signal has stopped it.
+    pub(super) is_stopped: bool,
 }
 
 impl Process {
@@ -61,6 +63,7 @@ impl Process {
             session,
             started,
             is_busy: matches!(state, "R" | "D"),
+            is_stopped: state == "T",
             // The state is that of the main thread, which can exit while other threads still run.
             is_zombie: matches!(state, "Z" | "X") && threads <= 1,
         })
@@ -134,9 +137,13 @@ pub(super) fn list_sessions(other: HashSet<i32>) -> impl Iterator<Item = (Pid, P
     })
 }
 
-/// Returns the numbers of the sessions that have a process, even if only a zombie.
-pub(super) fn sessions() -> HashSet<i32> {
-    ids().filter_map(|pid| session(Some(pid))).collect()
+/// Returns the numbers of the sessions that have a process, even if only a zombie. Returns none if
+/// the processes cannot be listed.
+pub(super) fn sessions() -> Option<HashSet<i32>> {
+    // One listing can miss a session whose only process forks and exits meanwhile.
+    let twice = [(); 2].into_iter().flat_map(|()| ids());
+    let found: HashSet<_> = twice.filter_map(|pid| session(Some(pid))).collect();
+    (!found.is_empty()).then_some(found)
 }
 
 /// Reads only the `wanted` processes, because reading all takes long, and a deadline may be near.
@@ -169,7 +176,7 @@ mod tests {
         let mut members = list_groups(|it| it == this.group);
         assert!(group.is_none() || members.any(|(pid, _)| pid == getpid()));
         assert!(list_sessions(HashSet::new()).any(|(pid, _)| pid == getpid()));
-        assert!(sessions().contains(&this.session));
+        assert!(sessions().is_some_and(|it| it.contains(&this.session)));
     }
 
     #[test]

@@ -67,12 +67,24 @@ pub(super) fn saw_ctrl_c(status: WaitStatus) -> bool {
     status.terminating_signal() == Some(Signal::INT.as_raw())
 }
 
-/// Tells an outer run of Ctrl-C, if its command is in the group `home`. That group has passed the
-/// terminal on, so the key has not reached it.
-pub(super) fn tell_outer(home: Group) {
+/// What a nested run has to tell the outer one.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Message {
+    /// The key has reached only the nested run's command, which had the terminal.
+    CtrlC,
+    /// The nested run's command waits for the terminal, but the nested run must not be stopped.
+    WantsTerminal,
+}
+
+/// Tells an outer run, if its command is in the group `home`.
+pub(super) fn tell_outer(home: Group, message: Message) {
+    let signal = match message {
+        Message::CtrlC => CTRL_C_BELOW,
+        Message::WantsTerminal => NixSignal::SIGTTIN,
+    };
     for (pid, _) in home.running().iter().filter(|(_, it)| it.name == PROGRAM) {
         // An error means that the sentinel has exited, or belongs to another user.
-        let _ = nix::sys::signal::kill(platform::nix_pid(*pid), CTRL_C_BELOW);
+        let _ = nix::sys::signal::kill(platform::nix_pid(*pid), signal);
     }
 }
 

@@ -260,16 +260,18 @@ impl Supervisor<'_> {
 
     /// When to check again if nothing happens before.
     fn next_check(&self) -> Instant {
-        let wants_terminal = self.control.as_ref().is_some_and(JobControl::is_wanted);
-        if self.kill_at.is_some() || self.exit.is_some() || wants_terminal {
-            return Instant::now() + CHECK_EVERY;
+        let soon = Instant::now() + CHECK_EVERY;
+        if self.kill_at.is_some() || self.exit.is_some() {
+            return soon;
         }
         let pause = self.terms.lease / REPORTS_IN_LEASE;
         let next_report = self
             .reported_deadline
             .map_or_else(Instant::now, |(_, at)| at + pause);
         let next = next_report.min(self.deadline());
-        self.next_forgetting().map_or(next, |at| at.min(next))
+        let for_terminal = self.control.as_ref().and_then(|it| it.next_check(soon));
+        let others = [self.next_forgetting(), for_terminal].into_iter().flatten();
+        others.fold(next, Instant::min)
     }
 
     fn next_forgetting(&self) -> Option<Instant> {
@@ -278,11 +280,13 @@ impl Supervisor<'_> {
     }
 
     fn forget_empty_sessions(&mut self, now: Instant) {
-        let occupied = process::sessions();
+        self.forget_at = now + FORGET_EVERY;
+        let Some(occupied) = process::sessions() else {
+            return;
+        };
         self.job.forget_empty_sessions(&occupied);
         self.suspects
             .retain(|(it, until)| now <= *until && occupied.contains(&it.number()));
-        self.forget_at = now + FORGET_EVERY;
     }
 
     /// Tells the watchdog how long the lock is safe.
@@ -468,7 +472,7 @@ impl Supervisor<'_> {
     }
 
     fn has_ended(&mut self, status: WaitStatus) {
-        let at_exit = self.control.as_mut().map(JobControl::finish);
+        let at_exit = self.control.as_mut().map(|it| it.finish(status));
         let AtExit {
             had_terminal,
             saw_ctrl_c,

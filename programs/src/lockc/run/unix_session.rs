@@ -104,6 +104,7 @@ mod tests {
                     started: 0,
                     is_zombie: false,
                     is_busy: false,
+                    is_stopped: false,
                 };
                 (Pid::from_raw(pid).expect("not zero"), process)
             };

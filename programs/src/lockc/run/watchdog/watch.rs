@@ -125,7 +125,9 @@ impl WatchdogLoop {
         };
         let due = self.countdown.due(now);
         if matches!(due, Due::Nothing(_)) && now >= self.forget_at && !job.sessions().is_empty() {
-            job.forget_empty_sessions(&process::sessions());
+            if let Some(occupied) = process::sessions() {
+                job.forget_empty_sessions(&occupied);
+            }
             self.forget_at = now.after(FORGET_EVERY);
         }
         Ok(match due {

@@ -294,6 +294,52 @@ async fn a_prompt_works_below_a_wrapper_that_does_not_stop_with_it() {
     }
 }
 
+/// A shell of another user asks for the terminal by a SIGTTIN that reaches only itself.
+#[tokio::test]
+async fn a_command_that_stops_with_its_child_gets_the_terminal() {
+    let fixture = Fixture::new().await;
+    let path = fixture.path("runuser.pl");
+    fs::write(&path, ECHOES_STOPS).expect("a file");
+    let mut shell = Shell::start(&fixture).await;
+    let script = format!("kill -TTIN $$; echo re\"\"ady; {}", FIRST[1]);
+    let words = format!("run x perl {}", path.display());
+    shell.runs_under(&words, &script).await;
+    shell.does(FIRST[1]).await;
+    shell.has_code(0).await;
+}
+
+#[tokio::test]
+async fn a_run_in_the_background_is_not_stopped_while_its_command_runs() {
+    let fixture = Fixture::new().await;
+    let mut shell = Shell::start(&fixture).await;
+    let line = format!("{{ {LOCKC} run x timeout 1 cat; echo co\"\"de $?; }} &\n");
+    shell.types(&line).await;
+    shell.shows("code 124").await;
+
+    let script = format!("echo re\"\"ady; {}", FIRST[1]);
+    let nested = format!("{LOCKC} run x -- {LOCKC} run y timeout 1h");
+    shell.types(&format!("{nested} sh -c '{script}' &\n")).await;
+    shell.shows("ready").await;
+    shell.types("fg\nit\n").await;
+    shell.shows("back it").await;
+}
+
+#[tokio::test]
+async fn a_nested_prompt_that_reads_ctrl_c_itself_prevents_the_record_of_the_outer_job() {
+    let fixture = Fixture::new().await;
+    let path = fixture.path("prompt");
+    fs::write(&path, "stty -isig; read key; stty isig; kill -INT $$").expect("a file");
+    let mut shell = Shell::start(&fixture).await;
+    let inner = format!("{LOCKC} run y sh {}", path.display());
+    let script = format!("trap \"exit 0\" INT; echo re\"\"ady; {inner}; exit 3");
+    let words = "run --once key --remember 1h x";
+    shell.runs_under(words, &script).await;
+    shell.shows("ready").await;
+    shell.types("\n").await;
+    shell.shows("stopped by SIGINT").await;
+    shell.has_code(130).await;
+}
+
 #[tokio::test]
 async fn a_sigint_from_a_process_is_no_ctrl_c() {
     let fixture = Fixture::new().await;
