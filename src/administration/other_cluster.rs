@@ -22,8 +22,8 @@ use crate::types::ClusterId;
 /// How long a server may take to answer. 3 s: four round trips of 300 ms, and some to spare.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long the look-up of a name may take. 12 s: glibc waits 5 s for each name server that is down,
-/// and knows up to three.
+/// How long the look-up of a name may take. 12 s: glibc waits 5 s for each name server that is
+/// down, and knows up to three.
 const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// A listed server has the data of another cluster, or may have it.
@@ -47,8 +47,8 @@ pub enum OtherCluster {
     /// These servers hang, reject the connection, or have a name that cannot be looked up.
     #[error(
         "cannot tell whether these servers have the data of another cluster: {}. Remove each \
-         cause, or stop that server. If its machine is lost for good, remove it from `servers` in \
-         the configuration, or from --servers",
+         cause, or stop that server; /etc/hosts can stand in for a name server. If a machine is \
+         lost for good, remove it from `servers` in the configuration, or from --servers",
         with_causes(.0)
     )]
     Unknown(Vec<(Addr, String)>),
@@ -65,7 +65,7 @@ fn with_causes(servers: &[(Addr, String)]) -> impl fmt::Display {
 }
 
 /// The servers of a list, and the ways to reach them.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct ListedServers {
     /// Their addresses.
     pub addresses: Vec<Addr>,
@@ -102,7 +102,7 @@ impl ListedServers {
     }
 
     /// Returns what speaks against each server. A server that serves is the only finding.
-    pub(crate) async fn findings(&self, own: Option<ClusterId>) -> Vec<OtherCluster> {
+    async fn findings(&self, own: Option<ClusterId>) -> Vec<OtherCluster> {
         let check = |(index, it)| self.check_one(it, own).map_err(move |found| (index, found));
         let checks = self.addresses.iter().enumerate().map(check);
         let mut checks: FuturesUnordered<_> = checks.collect();
@@ -118,31 +118,33 @@ impl ListedServers {
         found.into_values().collect()
     }
 
-    /// Returns a server that serves a cluster other than `own`, if one says so within [`TIMEOUT`].
-    pub(crate) async fn find_serving(&self, own: ClusterId) -> Option<(Addr, ClusterId)> {
-        let ask = |it| timeout(TIMEOUT, self.ask(it, Some(own)));
-        let mut answers: FuturesUnordered<_> = self.addresses.iter().map(ask).collect();
-        while let Some(answer) = answers.next().await {
-            if let Ok(Ok(Some(OtherCluster::Serves(address, cluster)))) = answer {
-                return Some((address, cluster));
+    /// Returns each server that answers within [`TIMEOUT`], with the cluster other than `own` that
+    /// it has. A server that serves one is the last, and the others are not awaited.
+    pub(crate) async fn answers(&self, own: ClusterId) -> Vec<(Addr, Option<OtherCluster>)> {
+        let ask = async |it| (it, timeout(TIMEOUT, self.ask(it, Some(own))).await);
+        let mut asked: FuturesUnordered<_> = self.addresses.iter().map(ask).collect();
+        let mut answers = Vec::new();
+        while !matches!(answers.last(), Some((_, Some(OtherCluster::Serves(..)))))
+            && let Some((address, answer)) = asked.next().await
+        {
+            if let Ok(Ok(found)) = answer {
+                answers.push((address.clone(), found));
             }
         }
-        None
+        answers
     }
 
     /// Returns whether the name in `address` exists, or why that is unknown.
     async fn exists(&self, address: &Addr) -> Result<bool, String> {
-        let look_up = async {
-            match self.plain.locate(address).await {
-                Ok(()) => Ok(true),
-                Err(_) if name_is_gone(address).await => Ok(false),
-                Err(error) => Err(error.to_string()),
-            }
+        let error = match timeout(LOOK_UP_TIMEOUT, self.plain.locate(address)).await {
+            Ok(Ok(())) => return Ok(true),
+            Ok(Err(error)) => error,
+            Err(_) => return Err("the look-up of its name hangs".to_owned()),
         };
-        let hangs = |_| Err("the look-up of its name hangs".to_owned());
-        timeout(LOOK_UP_TIMEOUT, look_up)
-            .await
-            .unwrap_or_else(hangs)
+        match timeout(LOOK_UP_TIMEOUT, name_is_gone(address)).await {
+            Ok(true) => Ok(false),
+            Ok(false) | Err(_) => Err(error.to_string()),
+        }
     }
 
     async fn check_one(&self, address: &Addr, own: Option<ClusterId>) -> Result<(), OtherCluster> {

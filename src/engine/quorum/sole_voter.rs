@@ -7,14 +7,14 @@
 //! | this server | waits for | if another cluster serves |
 //! |---|---|---|
 //! | is restored, and has never served | any that may have another cluster | it never serves |
-//! | has served | only a cluster that serves | it waits until that one is gone |
+//! | has served | only a cluster that serves, or is about to | it waits until that one is gone |
 //!
 //! A server that has served may have the right state, so nothing is done to its data.
 
 use std::future::pending;
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::disk::RestoreDir;
 use super::restore::has_never_served;
@@ -22,10 +22,16 @@ use super::status::Outage;
 use super::{MemberConfig, Shared};
 use crate::administration::{ListedServers, OtherCluster};
 use crate::poison::locked;
+use crate::transport::Addr;
 use crate::types::ClusterId;
 
 /// The pause between two checks. An operator has to act meanwhile, so it can be long.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long to wait whether a server with another cluster begins to serve. 5 s: its own check takes
+/// 3 s beside a silent host, and then it needs an election. The cluster with the lower id waits
+/// longer, so that two which start together do not give up together.
+const PATIENCE: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(7)];
 
 /// Whom a member asks at its start, and how strictly.
 pub(super) struct StartCheck {
@@ -88,27 +94,32 @@ impl Shared {
         }
     }
 
-    /// A cluster that was seen to serve still counts during its elections and stalls.
+    /// A cluster that was seen to serve is given up only when that server answers without it. Its
+    /// holders outlast its elections, stalls and restarts.
     async fn until_no_other_serves(&self, listed: &ListedServers, own: ClusterId) {
-        let mut serving = listed.find_serving(own).await;
-        while let Some((address, other)) = serving {
+        let Some((mut address, mut other)) = find_serving(listed, own).await else {
+            return;
+        };
+        loop {
             self.hold_up(Some(Outage::TwoClusters {
                 own,
                 other,
                 address: address.clone(),
             }));
             sleep(RETRY_INTERVAL).await;
-            let findings = listed.findings(Some(own)).await;
-            serving = findings.into_iter().find_map(|found| match found {
-                OtherCluster::Serves(address, cluster) => Some((address, cluster)),
-                OtherCluster::HasData(address, cluster) => {
-                    (cluster == other).then_some((address, other))
+            let (mut has_left, mut remains) = (false, false);
+            for (at, found) in listed.answers(own).await {
+                match found {
+                    Some(OtherCluster::Serves(_, cluster)) => {
+                        (address, other, remains) = (at, cluster, true);
+                    }
+                    Some(OtherCluster::HasData(_, cluster)) if cluster == other => remains = true,
+                    _ => has_left |= at == address,
                 }
-                OtherCluster::Unknown(servers) => {
-                    let mut addresses = servers.into_iter().map(|(it, _)| it);
-                    Some((addresses.find(|it| *it == address)?, other))
-                }
-            });
+            }
+            if has_left && !remains {
+                return;
+            }
         }
     }
 
@@ -118,5 +129,33 @@ impl Shared {
         if let Ok(Err(error)) = disk.run(move || RestoreDir::mark(&*marked)).await {
             tracing::error!("{}; do not restart this server", error.problem());
         }
+    }
+}
+
+/// Returns a server that serves another cluster, or begins to as it has just started too.
+async fn find_serving(listed: &ListedServers, own: ClusterId) -> Option<(Addr, ClusterId)> {
+    let begun = Instant::now();
+    let mut answers = listed.answers(own).await;
+    loop {
+        let (mut addresses, mut patience) = (Vec::new(), Duration::ZERO);
+        for (address, found) in answers {
+            match found {
+                Some(OtherCluster::Serves(_, other)) => return Some((address, other)),
+                Some(OtherCluster::HasData(_, other)) => {
+                    addresses.push(address);
+                    patience = patience.max(PATIENCE[usize::from(own.0 < other.0)]);
+                }
+                Some(OtherCluster::Unknown(_)) | None => {}
+            }
+        }
+        if begun.elapsed() >= patience {
+            return None;
+        }
+        sleep(RETRY_INTERVAL / 4).await;
+        let starting = ListedServers {
+            addresses,
+            ..listed.clone()
+        };
+        answers = starting.answers(own).await;
     }
 }

@@ -112,8 +112,9 @@ pub(super) enum Outage {
     Asking,
     #[error(
         "it is the only voter of cluster {own}, and cluster {other} serves at {address}. Both \
-         would grant the same locks, so it waits until all servers of that cluster are stopped. \
-         Decide which one to keep, as \"Two clusters\" in the manual says"
+         would grant the same locks, so this server waits. Decide which one to keep, as \"Two \
+         clusters\" in the manual says. To keep this one, stop all servers of the other for good, \
+         and then restart this server"
     )]
     TwoClusters {
         own: ClusterId,

@@ -147,9 +147,10 @@ async fn a_restored_server_waits_for_one_that_hangs_or_rejects_it_but_not_for_an
     site.sh(&unlock);
 }
 
-#[tokio::test]
-async fn a_restored_server_that_has_served_waits_while_a_later_restore_serves() {
-    const WAITS: &str = "Both would grant the same locks";
+const WAITS: &str = "Both would grant the same locks";
+
+/// Restores the first two servers, and lets each serve alone. Returns the ids of their clusters.
+async fn restored_twice() -> (Site, Vec<Value>) {
     let mut site = saved().await;
     site.kill_all();
     let mut clusters = Vec::new();
@@ -161,6 +162,24 @@ async fn a_restored_server_that_has_served_waits_while_a_later_restore_serves() 
         clusters.push(status_of(&site, server)["cluster"].take());
         site.terminate(server).await;
     }
+    (site, clusters)
+}
+
+#[tokio::test]
+async fn of_two_restored_servers_that_start_together_one_waits() {
+    let (mut site, _) = restored_twice().await;
+    // A host that hangs keeps the first one asking while the second one starts.
+    site.start_one(2).await;
+    site.signal(2, Signal::STOP);
+    site.start_one(1).await;
+    site.start_one(0).await;
+    site.logs(0, WAITS).await;
+    assert!(!site.log(1).contains(WAITS), "{}", site.log(1));
+}
+
+#[tokio::test]
+async fn a_restored_server_that_has_served_waits_while_a_later_restore_serves() {
+    let (mut site, clusters) = restored_twice().await;
     site.start_one(1).await;
     site.exits("lockc lock of-1", 1, &[]).await;
     site.start_one(0).await;
@@ -173,13 +192,15 @@ async fn a_restored_server_that_has_served_waits_while_a_later_restore_serves() 
     );
     site.exits("lockc lock of-1", 1, &[]).await;
 
-    // It outwaits a stall of the other cluster, which ends none of its holders.
-    site.signal(1, Signal::STOP);
-    let alone = format!("lockc --servers {} --no-discovery", site.addresses[0]);
-    site.exits(&format!("{alone} --timeout 6s lock of-1"), 69, &[])
-        .await;
+    // It outwaits a restart of the other cluster, which ends none of its holders.
     site.kill(1);
+    let alone = format!("lockc --servers {} --no-discovery", site.addresses[0]);
+    site.exits(&format!("{alone} --timeout 4s lock of-1"), 69, &[])
+        .await;
+    site.sh("rm -r data1");
+    site.start_one(1).await;
     site.exits("lockc lock of-0", 1, &[]).await;
+    site.kill(1);
     site.terminate(0).await;
     site.start_one(0).await;
     site.exits("lockc lock of-0", 1, &[]).await;
