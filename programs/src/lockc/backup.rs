@@ -1,6 +1,6 @@
 //! `lockc backup`.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, ErrorKind, Write as _};
 use std::iter::successors;
 use std::path::{Path, PathBuf};
@@ -19,11 +19,12 @@ use lockservice::types::ClusterId;
 const EXAMPLES: &str = "\
 Examples:
   lockc backup \"backup-$(date +%s).json\"
-  lockc backup backup.json && gzip --force backup.json
+  lockc backup backup.json
 
 After the servers have lost their state, a backup succeeds too, and has
-nothing. So a backup of another cluster is not replaced, but renamed: from
-backup.json to backup.ID.json, with the id of its cluster.
+nothing. So if backup.json is of another cluster, it is kept as
+backup.ID.json, with the id of that cluster. If you move or compress the
+file, or write to stdout, keep the earlier backups yourself.
 
 `lockd restore FILE --dry-run` verifies a backup.";
 
@@ -100,30 +101,39 @@ fn replace(path: &Path, text: &str, cluster: ClusterId) -> io::Result<()> {
             ));
         }
     };
-    let directory = path.parent().unwrap_or(&path);
+    keep_if_foreign(&path, cluster)?;
+    write_durably(&path, text)
+}
+
+fn write_durably(path: &Path, text: &str) -> io::Result<()> {
+    let directory = path.parent().unwrap_or(path);
     let mut file = tempfile::Builder::new()
         .prefix(".lockc-backup-")
         .tempfile_in(directory)?;
     writeln!(file, "{text}")?;
     file.as_file().sync_all()?;
-    set_aside_if_foreign(&path, cluster)?;
-    file.persist(&path)?;
+    file.persist(path)?;
     File::open(directory)?.sync_all()
 }
 
-/// Renames the file at `path` if it has the state of a cluster other than `own`. After a loss, that
+/// Copies the file at `path` if it has the state of a cluster other than `own`. After a loss, that
 /// may be the last good backup.
-fn set_aside_if_foreign(path: &Path, own: ClusterId) -> io::Result<()> {
-    let text = FileKind::BACKUP.read_text(path).ok();
-    let other = text.and_then(|it| saved::cluster_of(&it));
-    let Some(other) = other.filter(|it| *it != own) else {
+fn keep_if_foreign(path: &Path, own: ClusterId) -> io::Result<()> {
+    if File::open(path).is_err_and(|it| it.kind() == ErrorKind::PermissionDenied) {
+        let path = path.display();
+        let warning = format!("warning: replacing {path}, whose cluster this user may not read");
+        complain("lockc", &warning);
+    }
+    let text = FileKind::BACKUP.read_text(path).unwrap_or_default();
+    let Some(other) = saved::cluster_of(&text).filter(|it| *it != own) else {
         return Ok(());
     };
     let kept = path
         .with_extension("")
         .with_added_extension(other.to_string());
     let kept = kept.with_added_extension(path.extension().unwrap_or_default());
-    fs::rename(path, &kept)?;
+    // A rename could take the file that another backup has just put at `path`.
+    write_durably(&kept, text.trim_end())?;
     let message = format!(
         "{} was a backup of cluster {other}, and the servers have cluster {own} now, as after a \
          loss or a restore; it is kept as {}",

@@ -72,7 +72,8 @@ async fn a_backup_after_a_loss_keeps_the_last_good_one() {
         site.initialize().await;
 
         let kept = format!("b.{}.json", good["cluster"].as_str().expect("an id"));
-        site.exits("lockc backup saves/b.json", 0, &[&kept]).await;
+        let overlapping = "for it in 1 2 3 4; do lockc backup saves/b.json & done; wait";
+        site.exits(overlapping, 0, &[&kept]).await;
         assert_eq!(site.sh("lockc backup saves/b.json 2>&1"), "");
         assert_eq!(site.sh("ls -A saves | wc -l"), "2");
         assert_eq!(site.json(&format!("cat saves/{kept}")), good);
