@@ -87,9 +87,12 @@ pub const RETENTION_STEPS: u32 = 4;
 /// more, and a page has hundreds of locks.
 pub const MAX_ENTRIES_LISTED: usize = 4;
 
-/// The maximum size of a page of a listing, in bytes. A server keeps one for each connection whose
-/// client does not read it.
+/// The maximum size of a page of a listing, in bytes, unless it has a single lock. A server keeps
+/// one for each connection whose client does not read it.
 pub const MAX_PAGE_BYTES: usize = 16 * 1024;
+
+/// The number of shards of the lock table, over which a listing spreads its cursors.
+pub(crate) const LOCK_SHARDS: u32 = 1_024;
 
 /// How many locks a listing visits in one step, apart from the rest of a shard. 65,536: calls wait
 /// some milliseconds, and a million locks take 16 steps, each a round trip between the servers.

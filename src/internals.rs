@@ -53,7 +53,9 @@ pub mod poison {
 }
 
 pub mod record {
-    pub use crate::service::record::{KeyOrPeriod, Record, prefix_of, prefixes_of, split};
+    pub use crate::service::record::{
+        KeyOrPeriod, Record, import_name, parse_import_name, prefix_of, prefixes_of, split,
+    };
 }
 
 #[cfg(feature = "quorum")]
@@ -91,12 +93,14 @@ pub mod service {
     pub use crate::service::call::Verb;
     pub use crate::service::detailed::HasAttributes;
     pub use crate::service::dispatch::{Dispatch, RequestHandler};
-    pub use crate::service::history::{HistoryPage, HistoryRequest};
+    pub use crate::service::history::{HistoryFilter, HistoryPage, HistoryRequest};
     pub use crate::service::kind::Kind;
+    pub use crate::service::listing::{Records, Search, sort_locks};
     pub use crate::service::request::EntryChange;
     pub use crate::service::watch::{
         EntryState, Position, ScanCursor, Scope, Update, Updates, WatchCursor, WatchRequest,
     };
+    pub use crate::service::window::Window;
 }
 
 pub mod settings {

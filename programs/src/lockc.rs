@@ -25,6 +25,8 @@ mod session_name;
 mod shell;
 mod successes;
 mod survey;
+#[cfg(test)]
+mod tests;
 mod ticket;
 mod tokens;
 mod top;

@@ -8,18 +8,8 @@
 use serde::{Deserialize, Serialize};
 
 use lockservice::inspect::{EndedGrant, GrantEnd, LockInfo};
-use lockservice::internals::record::{KeyOrPeriod, split};
+use lockservice::internals::record::{KeyOrPeriod, import_name, parse_import_name, split};
 use lockservice::types::{ClientAddress, LockName, SessionName, Token, UnixTime};
-
-/// How the session of an imported record is named: this text, the time, and who ran the job.
-const IMPORTED: &str = "imported success of ";
-const BY: &str = " by ";
-
-/// Whether `lock` is a record and nothing else: nobody works under it, or waits for it.
-pub(crate) fn is_record(lock: &LockInfo) -> bool {
-    let is_retained = lock.entries.iter().all(|it| it.retained_for.is_some());
-    is_retained && !lock.is_unowned && split(&lock.name).is_some()
-}
 
 /// A success of a job. Its JSON is also a line of an export, which later releases must read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,8 +65,8 @@ impl Success {
         split(&grant.record)?;
         grant.address.take_if(|_| grant.session_name.is_some());
         if let Some((at, by)) = grant.session_name.as_ref().and_then(parse_import_name) {
+            grant.session_name = by.parse().ok();
             grant.at = at.0;
-            grant.session_name = by;
             grant.token = None;
         }
         Some(grant)
@@ -104,20 +94,8 @@ impl Success {
 
     /// The name of the session that imports this success.
     pub(crate) fn import_name(&self) -> SessionName {
-        let at = humantime::format_rfc3339_seconds(UnixTime(self.at).time());
-        let mut name = format!("{IMPORTED}{at}");
-        if let Some(by) = self.by() {
-            name.extend([BY, by]);
-        }
-        name.truncate(name.floor_char_boundary(SessionName::MAX_BYTES));
-        SessionName::new(name).expect("it is neither empty nor too long")
+        import_name(UnixTime(self.at), self.by())
     }
-}
-
-fn parse_import_name(name: &SessionName) -> Option<(UnixTime, Option<SessionName>)> {
-    let rest = name.as_str().strip_prefix(IMPORTED)?;
-    let (at, by) = rest.split_once(BY).unwrap_or((rest, ""));
-    Some((humantime::parse_rfc3339(at).ok()?.into(), by.parse().ok()))
 }
 
 #[cfg(test)]

@@ -10,9 +10,10 @@ use super::call::{AskError, TimeLimit, typed};
 use super::error::{CallError, InspectError};
 use super::text::{sent_prefix, sent_reason};
 use super::{Clerk, checked};
-use crate::config::MAX_ENTRIES_LISTED;
 use crate::inspect::WaitGraph;
-use crate::service::{Answer, LockInfo, Page, QueueEntryInfo, Refusal, Request, find_locks};
+use crate::service::{
+    Answer, LockInfo, QueueEntryInfo, Records, Refusal, Request, Search, collect_locks,
+};
 use crate::types::SessionId;
 use crate::types::{LockName, NameError, Token};
 
@@ -78,29 +79,7 @@ impl Clerk {
     ///
     /// Safe.
     pub async fn list(&self, prefix: &str) -> Result<Vec<LockInfo>, InspectError> {
-        let mut locks = Vec::new();
-        self.find(prefix, usize::MAX, &mut locks).await?;
-        for lock in locks.iter_mut().filter(|lock| may_be_truncated(lock)) {
-            *lock = self.show(&lock.name).await?;
-        }
-        locks.retain(LockInfo::is_held);
-        locks.sort_by(|one, other| one.name.cmp(&other.name));
-        Ok(locks)
-    }
-
-    async fn find(
-        &self,
-        prefix: &str,
-        most: usize,
-        found: &mut Vec<LockInfo>,
-    ) -> Result<(), InspectError> {
-        let page = |request| async move {
-            let page: Box<Page> = typed(self.inspect(&request).await?);
-            Ok(*page)
-        };
-        find_locks(page, sent_prefix(prefix)?, most, found)
-            .await
-            .map(drop)
+        self.filtered_list(prefix, Records::All).await
     }
 
     pub(super) async fn inspect(&self, request: &Request) -> Result<Answer, InspectError> {
@@ -228,7 +207,9 @@ impl Clerk {
     /// Returns who waits for whom, from the holders of the lock `name` to the locks that their
     /// sessions wait for, and so on; and whether that forms a cycle.
     ///
-    /// It lists all locks. A cycle is reported if two inspections find it, with the same tokens.
+    /// Unless the lock is free, it lists all locks but the records of jobs. A cycle is reported if
+    /// two inspections find it, with the same tokens.
+    ///
     /// That is only a *possible* deadlock, so do not break locks automatically: the servers know
     /// sessions, not the tasks in them, and a session that holds a lock in one task and waits in
     /// another may continue. A session that waits for a lock of its own is not reported.
@@ -262,13 +243,16 @@ impl Clerk {
         name: impl TryInto<LockName, Error: Into<NameError>>,
     ) -> Result<WaitGraph, InspectError> {
         let name = checked(name)?;
+        let own = self.show(&name).await?;
+        if !own.is_held() {
+            return Ok(WaitGraph::new(&[], &name));
+        }
         let mut listings = 1;
         loop {
-            let locks = self.list("").await?;
-            if locks.iter().all(|lock| lock.name != name) {
-                // A lock that is not listed is free, or the client has no read access to it. In the
-                // second case, `show` returns the error.
-                self.show(&name).await?;
+            // Nobody waits for a record that is left out, so only `name` itself can be missing.
+            let mut locks = self.filtered_list("", Records::Without).await?;
+            if own.is_record() && locks.iter().all(|lock| lock.name != name) {
+                locks.push(own.clone());
             }
             let graph = WaitGraph::new(&locks, &name);
             let mut later = Vec::new();
@@ -288,42 +272,40 @@ impl Clerk {
 
 #[doc(hidden)]
 impl Clerk {
+    /// As [`list`](Self::list), with only some `records`.
+    ///
+    /// # Errors
+    ///
+    /// As [`list`](Self::list).
+    pub async fn filtered_list(
+        &self,
+        prefix: &str,
+        records: Records,
+    ) -> Result<Vec<LockInfo>, InspectError> {
+        let search = Search {
+            is_whole: true,
+            ..Search::new(prefix, records)
+        };
+        let mut locks = Vec::new();
+        self.find_locks(search, usize::MAX, &mut locks).await?;
+        Ok(locks)
+    }
+
     /// As [`list`](Self::list), for those who cannot wait for all locks: adds about `most` to
-    /// `found`, in no order. After an error, those that were found before stay.
+    /// `found`, and returns whether there may be more. After an error or a cancellation, those that
+    /// were found before stay, in no order, and some perhaps twice.
     ///
     /// # Errors
     ///
     /// As [`list`](Self::list).
     pub async fn find_locks(
         &self,
-        prefix: &str,
+        mut search: Search,
         most: usize,
         found: &mut Vec<LockInfo>,
-    ) -> Result<(), InspectError> {
-        self.find(prefix, most, found).await
-    }
-}
-
-/// Whether a page may have left out entries of this lock: a page counts all waiters, but not all
-/// holders.
-fn may_be_truncated(lock: &LockInfo) -> bool {
-    lock.omitted_waiters() > 0 || lock.holders().count() >= MAX_ENTRIES_LISTED
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::inspect::samples::{lock, shared, unowned};
-
-    #[test]
-    fn a_lock_is_shown_again_if_entries_may_be_missing() {
-        let four = [(1, 10), (2, 11), (3, 12), (4, 13)];
-        assert!(may_be_truncated(&shared("a", &four, &[])));
-        assert!(!may_be_truncated(&shared("a", &four[..3], &[5])));
-        assert!(!may_be_truncated(&unowned("a", &[1, 2, 3, 4])));
-        let mut more_wait = lock("a", &[(1, 10)], &[2, 3, 4]);
-        assert!(!may_be_truncated(&more_wait));
-        more_wait.waiters = 4;
-        assert!(may_be_truncated(&more_wait));
+    ) -> Result<bool, InspectError> {
+        search.prefix = sent_prefix(&search.prefix)?.to_owned();
+        let ask = |request| async move { self.inspect(&request).await };
+        collect_locks(ask, search, most, found).await
     }
 }

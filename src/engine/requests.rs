@@ -4,7 +4,9 @@ use std::mem::take;
 use std::sync::{Arc, Mutex};
 
 use futures::FutureExt as _;
-use tokio::sync::{mpsc, oneshot};
+use futures::future::Either;
+use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use super::admission::{Admission, Batch, Permits};
@@ -156,16 +158,24 @@ impl UsageQuery {
 pub(crate) struct Requests {
     driver: mpsc::Sender<FromClient>,
     pub(super) admission: Admission,
+    /// The turn of the next scan. It is never closed.
+    scans: Arc<Semaphore>,
 }
 
 impl Requests {
     pub(super) fn new(limits: &Limits) -> (Self, mpsc::Receiver<FromClient>) {
         let (driver, inbox) = mpsc::channel(INBOX);
         let admission = Admission::new(limits);
-        (Self { driver, admission }, inbox)
+        let requests = Self {
+            driver,
+            admission,
+            scans: Arc::new(Semaphore::new(1)),
+        };
+        (requests, inbox)
     }
 
-    /// Submits a batch immediately; the future waits until all its answers are safe.
+    /// Submits a batch immediately, unless it is a scan. The future waits until all its answers are
+    /// safe.
     ///
     /// # Cancel safety
     ///
@@ -179,6 +189,7 @@ impl Requests {
     ) -> impl Future<Output = Answers> + Send {
         let count = batch.len();
         let permits = self.admission.admit(&mut batch);
+        let is_scan = matches!(&batch[..], [Ok(request)] if request.is_scan());
         let (to, answers) = oneshot::channel();
         let message = FromClient::Requests(Submitted {
             via,
@@ -188,7 +199,11 @@ impl Requests {
             trace,
             permits,
         });
-        let sent = send_at_once(&self.driver, message);
+        let sent = if is_scan {
+            Either::Left(self.send_in_turn(message).boxed())
+        } else {
+            Either::Right(send_at_once(&self.driver, message).map(drop))
+        };
         async move {
             sent.await;
             // The sender is dropped without an answer only if the driver stopped before it took the
@@ -196,6 +211,14 @@ impl Requests {
             let unexecuted = |_| vec![Err(Refusal::NotReady); count];
             answers.await.unwrap_or_else(unexecuted)
         }
+    }
+
+    /// Lets the runtime read its sockets between two scans. Otherwise the pages that a distant
+    /// reader has in flight would be executed in a row, ahead of every lock.
+    async fn send_in_turn(&self, scan: FromClient) {
+        let _turn = self.scans.acquire().await;
+        yield_now().await;
+        let _ = self.driver.send(scan).await;
     }
 
     /// Submits requests that another server has authorized.
@@ -252,8 +275,10 @@ impl Requests {
 
 #[cfg(test)]
 mod tests {
+    use futures::future::join_all;
+
     use super::*;
-    use crate::service::{Denial, Mirror, Resource, Scope, WatchRequest};
+    use crate::service::{Denial, Mirror, Records, Resource, Scope, Search, WatchRequest};
     use crate::types::{ClientId, SessionId};
 
     fn limits(calls: usize) -> Limits {
@@ -289,6 +314,28 @@ mod tests {
         assert_eq!((held.len(), watches.taken(), calls.taken()), (2, 2, 0));
         drop(held);
         assert_eq!(watches.taken(), 0);
+    }
+
+    #[tokio::test]
+    async fn a_call_overtakes_the_scans_that_wait() {
+        let (requests, mut inbox) = Requests::new(&limits(100));
+        let scan = Request::Search(Search::new("", Records::All).into());
+        let all = vec![scan; 10].into_iter().chain([Request::CheckRecords]);
+        let all = join_all(all.map(|request| requests.relayed(vec![request])));
+        let mut take = async || {
+            let mut taken = Vec::new();
+            inbox.recv_many(&mut taken, usize::MAX).await;
+            taken.len()
+        };
+        let driver = async {
+            let mut rounds = Vec::new();
+            while rounds.iter().sum::<usize>() < 11 {
+                rounds.push(take().await);
+            }
+            rounds
+        };
+        let (_, rounds) = tokio::join!(biased; all, driver);
+        assert_eq!(rounds, [1; 11]);
     }
 
     #[tokio::test]

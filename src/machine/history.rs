@@ -18,6 +18,7 @@
 
 mod census;
 mod horizon;
+mod jobs;
 mod queue;
 #[cfg(test)]
 mod tests;
@@ -29,13 +30,15 @@ use std::time::Duration;
 
 use self::census::{Census, Frequency, Keys};
 use self::horizon::Horizons;
+use self::jobs::JobRows;
 use self::queue::Queue;
 use super::owned::Owner;
 use super::queue_entry::{AcquireRequest, Grant, Ordinal};
 use super::{BreakNote, Machine, footprint};
 use crate::config::MAX_SHOWN_BYTES;
 use crate::service::{
-    EndedGrant, GrantEnd, HistoryPage, HistoryRequest, LockMode, Position, Scope, SessionTerms,
+    EndedGrant, GrantEnd, HistoryFilter, HistoryPage, HistoryRequest, LockMode, Position, Scope,
+    SessionTerms,
 };
 use crate::types::{ClientPrefix, LockName, OpNumber, SessionId, Token, UnixTime};
 
@@ -172,14 +175,16 @@ impl Machine {
 
     /// Returns a page of the history.
     #[must_use]
-    pub fn history(&self, request: &HistoryRequest) -> HistoryPage {
+    pub fn history(&self, request: &HistoryRequest, filter: HistoryFilter) -> HistoryPage {
         let without_history = || HistoryPage {
             grants: Vec::new(),
             next: None,
             complete_since: UnixTime(self.clock.0.saturating_add(1)),
         };
         let grants = self.history.0.as_ref();
-        grants.map_or_else(without_history, |grants| grants.page(request, self.clock))
+        grants.map_or_else(without_history, |grants| {
+            grants.page(request, filter, self.clock)
+        })
     }
 
     /// Notes that the current command has added a waiter.
@@ -335,7 +340,12 @@ impl Grants {
     }
 
     /// Returns a page of the history. `clock` is the machine's clock.
-    fn page(&self, request: &HistoryRequest, clock: UnixTime) -> HistoryPage {
+    fn page(
+        &self,
+        request: &HistoryRequest,
+        filter: HistoryFilter,
+        clock: UnixTime,
+    ) -> HistoryPage {
         let HistoryRequest { scope, most, .. } = request;
         let horizon = self.horizons.complete_since(revealed_prefix(scope));
         // A wall clock that was ahead can leave a horizon in the future. No future grant can be
@@ -347,12 +357,15 @@ impl Grants {
             complete_since: horizon.min(next_second),
         };
         let mut bytes = 0;
+        let mut jobs = (filter == HistoryFilter::Jobs).then(JobRows::default);
         for (visited, (row, name)) in (1..).zip(self.newest_first(request.before)) {
             // Comparing the prefix first avoids allocating a `LockName` for most rows.
             if name.starts_with(scope.prefix().as_bytes())
+                && (jobs.is_none() || row.end == GrantEnd::RetentionEnded)
                 && let Some(name) = LockName::new(String::from_utf8_lossy(&name))
                     .ok()
                     .filter(|name| scope.includes(name))
+                && jobs.as_mut().is_none_or(|it| it.admits(row, &name))
             {
                 // The memory of a row is an upper bound of its size on the wire.
                 bytes += size_of::<Row>() + name.as_str().len() + row.text_bytes as usize;

@@ -8,6 +8,7 @@ use super::owned::{Owned, Unowned};
 use super::queue_entry::{AcquireRequest, Grant, Holder, Ordinal, QueueEntry};
 use super::shards::{self, Shard, Table, Walk};
 use super::usage::Usage;
+use crate::config::LOCK_SHARDS;
 use crate::service::{LockMode, Revision};
 use crate::types::{IdentityHash, LockName, Token, UnixTime};
 #[cfg(test)]
@@ -15,7 +16,7 @@ use crate::types::{Seq, SessionId};
 
 /// A snapshot costs a pointer for each shard, and a shard grows in one step. Tests keep many
 /// machines, so they use few shards.
-const SHARDS: usize = if cfg!(test) { 4 } else { 1024 };
+const SHARDS: usize = if cfg!(test) { 4 } else { LOCK_SHARDS as usize };
 
 /// A held lock. Nearly all locks are unowned without waiters: a null pointer, unless they count
 /// against a quota.

@@ -1,6 +1,6 @@
 //! Reads queue entries for watches. Unlike a listing, a scan leaves out no entry of a long queue.
 
-use super::listing::sorted;
+use super::listing::by_name;
 use super::locks::{Entry, unowned};
 use super::queue_entry::{Ordinal, QueueEntry};
 use super::{Machine, Touched};
@@ -59,11 +59,15 @@ impl Machine {
                 }
                 (Scope::Prefix { .. }, Some(locks)) => {
                     visited += locks.len();
-                    sorted(locks.iter(), &|name| scope.includes(name), None)
+                    let is_next = |name| entry.as_ref().is_none_or(|(next, _)| name >= next);
+                    let rest = locks
+                        .iter()
+                        .filter(|(name, _)| scope.includes(name) && is_next(*name));
+                    rest.collect()
                 }
                 _ => return (page, None),
             };
-            for (name, lock) in locks {
+            for (name, lock) in by_name(locks) {
                 let first = match &entry {
                     Some((next, _)) if name < next => continue,
                     Some((next, ordinal)) if name == next => *ordinal,

@@ -3,6 +3,7 @@
 //! Every chunk names the op number and the digest of the whole state. So chunks of two snapshots
 //! never mix, and a machine that differs from the original is refused.
 
+mod receiver;
 #[cfg(test)]
 pub(super) mod tests;
 
@@ -11,6 +12,7 @@ use std::hash::Hash;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::receiver::{SnapshotError, SnapshotReceiver};
 use super::Machine;
 use super::locks::{Entry, unowned};
 use super::owned::{RetainedLock, Unowned};
@@ -262,160 +264,4 @@ impl fmt::Debug for Snapshot {
             .field("next", &self.next)
             .finish_non_exhaustive()
     }
-}
-
-/// Builds a machine from the chunks of a snapshot.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct SnapshotReceiver {
-    /// The header of the first chunk, which all others must have too.
-    header: Option<Header>,
-    next: u32,
-    machine: Machine,
-    /// The retained locks that arrived before their queue entries. Those only fill the end of a
-    /// chunk that has no room for the next queue entry.
-    early: Vec<Token>,
-}
-
-impl SnapshotReceiver {
-    /// Creates a receiver that expects the first chunk.
-    #[must_use]
-    pub fn new() -> Self {
-        Self::default()
-    }
-
-    /// The number of locks that have arrived.
-    #[must_use]
-    pub fn locks(&self) -> u64 {
-        self.machine.locks()
-    }
-
-    /// Gives the transfer up, and returns what has arrived. That is good only to be freed.
-    #[must_use]
-    pub fn into_partial(self) -> Machine {
-        self.machine
-    }
-
-    /// Adds the next chunk. After the last one, returns the machine, and expects a new snapshot.
-    ///
-    /// # Errors
-    ///
-    /// [`SnapshotError`] if the chunk is not the next one of the same snapshot, or if the machine
-    /// differs from the original. The transfer must then start again.
-    pub fn add(&mut self, chunk: Chunk) -> Result<Option<Machine>, SnapshotError> {
-        if chunk.index != self.next {
-            return Err(SnapshotError::OutOfOrder {
-                expected: self.next,
-                found: chunk.index,
-            });
-        }
-        let header = *self.header.get_or_insert(chunk.header);
-        if chunk.header != header {
-            return Err(SnapshotError::Mixed);
-        }
-        self.next += 1;
-        let is_last = matches!(
-            chunk.kind,
-            ChunkKind::Last | ChunkKind::Extended { is_last: true, .. }
-        );
-        self.machine.required_version = chunk.required_version();
-        self.machine.cluster = header.cluster;
-        self.machine.op = header.op;
-        self.machine.revision = header.revision;
-        self.machine.clock = header.clock;
-        self.fill(chunk)?;
-        is_last.then(|| self.finish(header.digest)).transpose()
-    }
-
-    fn fill(&mut self, chunk: Chunk) -> Result<(), SnapshotError> {
-        for (name, identity) in chunk.locks {
-            if !self.machine.locks.lock(&name, identity) {
-                return Err(SnapshotError::Malformed);
-            }
-        }
-        let attributes = match chunk.kind {
-            ChunkKind::More | ChunkKind::Last => Vec::new(),
-            ChunkKind::Extended { attributes, .. } => attributes,
-        };
-        let mut attributes = attributes.into_iter();
-        for (name, ordinal, mut entry) in chunk.entries {
-            let AcquireAttributes { weight, value } = attributes.next().unwrap_or_default();
-            entry.request.weight = weight;
-            self.machine.values.set(&entry.request, value);
-            if !self.machine.locks.insert(&name, ordinal, entry) {
-                return Err(SnapshotError::Malformed);
-            }
-            let request = entry.request;
-            let at = (name, ordinal);
-            let sessions = &mut self.machine.sessions;
-            sessions.insert(request.session, request.seq, at, entry.grant);
-        }
-        for (number, session) in chunk.sessions {
-            if !session.is_sound() || !self.machine.clients.insert(number, session) {
-                return Err(SnapshotError::Malformed);
-            }
-        }
-        for (token, lock) in chunk.retained {
-            if !self.machine.retained.insert(token, lock) {
-                return Err(SnapshotError::Malformed);
-            }
-            if self.link(token).is_none() {
-                self.early.push(token);
-            }
-        }
-        Ok(())
-    }
-
-    /// Finds the grant of a retained lock, and removes it from its session's index if the session
-    /// has released it. Returns `None` if the grant has not arrived.
-    fn link(&mut self, token: Token) -> Option<()> {
-        let lock = self.machine.retained.get(token)?;
-        let entry = self.machine.locks.entry_at(&lock.name, lock.ordinal)?;
-        entry.grant.filter(|grant| grant.token == token)?;
-        if lock.left_by.is_some() {
-            let request = entry.request;
-            self.machine.sessions.remove(request.session, request.seq);
-        }
-        Some(())
-    }
-
-    /// Takes no step for each lock: a pair gives up a transfer whose last chunk takes too long.
-    fn finish(&mut self, expected: Digest) -> Result<Machine, SnapshotError> {
-        for token in std::mem::take(&mut self.early) {
-            self.link(token).ok_or(SnapshotError::Malformed)?;
-        }
-        let found = self.machine.digest();
-        if found == expected {
-            Ok(std::mem::take(self).machine)
-        } else {
-            Err(SnapshotError::Corrupt { expected, found })
-        }
-    }
-}
-
-/// Why a snapshot cannot become a machine.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
-#[non_exhaustive]
-pub enum SnapshotError {
-    /// A chunk is missing, or arrived twice.
-    #[error("chunk {found} of a snapshot arrived instead of chunk {expected}")]
-    OutOfOrder {
-        /// The index of the expected chunk.
-        expected: u32,
-        /// The index of the chunk that arrived.
-        found: u32,
-    },
-    /// The chunk belongs to another snapshot than the ones before it.
-    #[error("a chunk belongs to another snapshot")]
-    Mixed,
-    /// The chunk has entries that no machine can have: a duplicate, or an impossible session.
-    #[error("a chunk of a snapshot is malformed")]
-    Malformed,
-    /// All chunks arrived, and the resulting machine differs from the original.
-    #[error("the received state has the digest {found}, and the original {expected}")]
-    Corrupt {
-        /// The digest of the original.
-        expected: Digest,
-        /// The digest of the received state.
-        found: Digest,
-    },
 }

@@ -38,7 +38,8 @@ use crate::config::HALF_CLOSED_TIMEOUT;
 pub(crate) enum Cost {
     /// It has this many requests.
     Requests(usize),
-    /// It has one request, whose answer may be large. A connection executes one such at a time.
+    /// It has one request, whose answer may be large. A connection executes one such at a time,
+    /// and further ones while the server has room for their answers.
     Large,
     /// It has one request, which waits at the server. It is refused rather than left unread, so
     /// that a connection's watches never keep its renewals from being read.
@@ -90,7 +91,7 @@ where
         most,
         idle,
         handlers: FuturesUnordered::new(),
-        large: None,
+        large: VecDeque::new(),
         answered: VecDeque::new(),
     };
     async move {
@@ -134,9 +135,8 @@ struct Connection<Req, Resp, Handler> {
     most: usize,
     idle: Idle,
     handlers: FuturesUnordered<Handler>,
-    /// The large requests that wait until the answer to the current large request is written;
-    /// `None` if no large request is in progress.
-    large: Option<VecDeque<Handler>>,
+    /// The large requests that wait until the answer to another one is written.
+    large: VecDeque<Handler>,
     /// What the transport has not taken yet.
     answered: VecDeque<Answered<Resp>>,
 }
@@ -214,12 +214,18 @@ where
         let (cancel, cancelled) = AbortHandle::new_pair();
         self.in_flight.insert(id, cancel);
         let handler = start(request, cost, cancelled);
-        match (cost, &mut self.large) {
-            (Cost::Large, Some(waiting)) => return waiting.push_back(handler),
-            (Cost::Large, None) => self.large = Some(VecDeque::new()),
-            (Cost::Requests(_) | Cost::Watch | Cost::Poll, _) => {}
+        if cost == Cost::Large {
+            self.large.push_back(handler);
+            self.start_large();
+        } else {
+            self.handlers.push(handler);
         }
-        self.handlers.push(handler);
+    }
+
+    fn start_large(&mut self) {
+        while let Some(next) = self.large.pop_front_if(|_| self.pending.try_begin_large()) {
+            self.handlers.push(next);
+        }
     }
 
     /// Polls the handlers, and passes their responses to the transport while it has room.
@@ -248,10 +254,8 @@ where
                 })?;
             }
             if cost == Cost::Large {
-                match self.large.as_mut().and_then(VecDeque::pop_front) {
-                    Some(next) => self.handlers.push(next),
-                    None => self.large = None,
-                }
+                self.pending.end_large();
+                self.start_large();
             }
         }
     }

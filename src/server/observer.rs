@@ -4,6 +4,7 @@
 //! no metric counts it. An observer may run on another runtime; the server answers on the server's
 //! runtime.
 
+use std::ops::ControlFlow;
 use std::sync::{Arc, Weak};
 
 use tokio::runtime::Handle;
@@ -17,8 +18,8 @@ use crate::config::Limits;
 use crate::engine::{Budget, RequestTrace};
 use crate::metrics::Metrics;
 use crate::service::{
-    AccessStatus, Answer, History, LockInfo, Page, Refusal, Request, Scope, ServerStatus,
-    find_locks, read_own_history,
+    AccessStatus, Answer, History, HistoryFilter, LockInfo, Refusal, Request, Scope, Search,
+    ServerStatus, collect_locks, find_locks, read_own_history,
 };
 use crate::transport::Addr;
 use crate::types::LockName;
@@ -169,7 +170,7 @@ impl Observer {
         usage.await.flatten().unwrap_or_default()
     }
 
-    /// The locks whose names begin with `prefix`, but no more than about `most`.
+    /// The locks of `search`, but no more than about `most`.
     ///
     /// # Errors
     ///
@@ -178,11 +179,12 @@ impl Observer {
     /// # Cancel safety
     ///
     /// Safe.
-    pub async fn list(&self, prefix: &str, most: usize) -> Result<SomeLocks, Refusal> {
-        list(|request| self.request(request), prefix, most).await
+    pub async fn list(&self, search: Search, most: usize) -> Result<SomeLocks, Refusal> {
+        list(|request| self.request(request), search, most).await
     }
 
-    /// One page of the locks whose names begin with `prefix`, for a caller that keeps only some.
+    /// Passes the locks of `search` to `take` until that breaks, for a caller that keeps only some.
+    /// Returns whether there may be more. They have no order, and one may come twice.
     ///
     /// # Errors
     ///
@@ -192,13 +194,12 @@ impl Observer {
     ///
     /// Safe.
     #[doc(hidden)]
-    pub async fn page(&self, prefix: &str, from: crate::service::Cursor) -> Result<Page, Refusal> {
-        let page = self.request(Request::List {
-            prefix: prefix.to_owned(),
-            from,
-            visible: None,
-        });
-        Ok(*Box::<Page>::try_from(page.await?)?)
+    pub async fn visit(
+        &self,
+        search: Search,
+        take: impl FnMut(Vec<LockInfo>) -> ControlFlow<()>,
+    ) -> Result<bool, Refusal> {
+        find_locks(|request| self.request(request), search, take).await
     }
 
     /// The holders and waiters of a lock.
@@ -225,8 +226,13 @@ impl Observer {
     ///
     /// Safe.
     #[doc(hidden)]
-    pub async fn history(&self, scope: Scope, most: usize) -> Result<History, Refusal> {
-        read_own_history(|request| self.request(request), scope, most).await
+    pub async fn history(
+        &self,
+        scope: Scope,
+        filter: HistoryFilter,
+        most: usize,
+    ) -> Result<History, Refusal> {
+        read_own_history(|request| self.request(request), scope, filter, most).await
     }
 
     async fn request(&self, request: Request) -> Result<Answer, Refusal> {
@@ -259,22 +265,17 @@ impl Observer {
     }
 }
 
-/// Asks for the locks whose names begin with `prefix`, until there are about `most`.
+/// Asks for the locks of `search`, until there are about `most`.
 pub(super) async fn list<F>(
     ask: impl Fn(Request) -> F,
-    prefix: &str,
+    search: Search,
     most: usize,
 ) -> Result<SomeLocks, Refusal>
 where
     F: Future<Output = Result<Answer, Refusal>>,
 {
-    let page = |request| {
-        let answer = ask(request);
-        async { Ok::<_, Refusal>(*Box::<Page>::try_from(answer.await?)?) }
-    };
     let mut locks = Vec::new();
-    let is_truncated = find_locks(page, prefix, most, &mut locks).await?;
-    locks.sort_by(|one, other| one.name.cmp(&other.name));
+    let is_truncated = collect_locks(ask, search, most, &mut locks).await?;
     Ok(SomeLocks {
         locks,
         is_truncated,

@@ -78,8 +78,10 @@ impl OwnedRequest {
             | Request::History(_)
             | Request::Holdings { .. }
             | Request::IsHeld { .. }
+            | Request::JobHistory(_)
             | Request::KeepAlive { .. }
             | Request::List { .. }
+            | Request::Search(_)
             | Request::OpenSession { .. }
             | Request::Retain { .. }
             | Request::SetValue { .. }

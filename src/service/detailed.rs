@@ -106,7 +106,7 @@ impl<E> HasAttributes for Result<Answer, E> {
     fn visit_attributes(&self, visit: &mut dyn FnMut(AcquireAttributes)) {
         match self {
             Ok(Answer::Lock(lock)) => lock.visit_attributes(visit),
-            Ok(Answer::Page(page)) => page.locks.visit_attributes(visit),
+            Ok(Answer::Page(page) | Answer::Found(page)) => page.locks.visit_attributes(visit),
             Ok(Answer::Entry(found)) => visit(found.answer.attributes.clone()),
             Ok(without_attributes!()) | Err(_) => {}
         }
@@ -115,7 +115,7 @@ impl<E> HasAttributes for Result<Answer, E> {
     fn restore_attributes(&mut self, next: &mut dyn FnMut() -> AcquireAttributes) {
         match self {
             Ok(Answer::Lock(lock)) => lock.restore_attributes(next),
-            Ok(Answer::Page(page)) => page.locks.restore_attributes(next),
+            Ok(Answer::Page(page) | Answer::Found(page)) => page.locks.restore_attributes(next),
             Ok(Answer::Entry(found)) => found.answer.attributes = next(),
             Ok(without_attributes!()) | Err(_) => {}
         }

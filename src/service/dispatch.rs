@@ -370,7 +370,7 @@ returned! {
     bool: Answer::Call(done) => done,
     Acquired: Answer::Acquired(acquired) => acquired,
     Box<LockInfo>: Answer::Lock(lock) => lock,
-    Box<Page>: Answer::Page(page) => page,
+    Box<Page>: Answer::Page(page) | Answer::Found(page) => page,
     Box<InView<Notifications>>: Answer::Notifications(notifications) => notifications,
     Box<InView<Holdings>>: Answer::Holdings(holdings) => holdings,
     Box<InView<FoundEntry>>: Answer::Entry(entry) => entry,

@@ -114,6 +114,15 @@ pub struct HistoryRequest {
     pub most: u64,
 }
 
+/// Which grants the reader of a history needs. It may get others too.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HistoryFilter {
+    /// All of them.
+    All,
+    /// Those of [`Request::JobHistory`].
+    Jobs,
+}
+
 /// The answer to a [`HistoryRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct HistoryPage {
@@ -133,6 +142,7 @@ pub struct HistoryPage {
 pub(crate) async fn read_history<F, E>(
     ask: impl Fn(Request) -> F,
     scope: Scope,
+    filter: HistoryFilter,
     most: usize,
 ) -> Result<History, E>
 where
@@ -150,7 +160,11 @@ where
             before,
             most,
         };
-        let page = ask(Request::History(request.into())).await?;
+        let request = match filter {
+            HistoryFilter::All => Request::History(request.into()),
+            HistoryFilter::Jobs => Request::JobHistory(request.into()),
+        };
+        let page = ask(request).await?;
         grants.extend(page.grants);
         complete_since = complete_since.max(page.complete_since);
         before = page.next;
@@ -173,6 +187,7 @@ where
 pub(crate) async fn read_own_history<F>(
     ask: impl Fn(Request) -> F,
     scope: Scope,
+    filter: HistoryFilter,
     most: usize,
 ) -> Result<History, Refusal>
 where
@@ -182,5 +197,5 @@ where
         let answer = ask(request);
         async { answer.await?.try_into() }
     };
-    read_history(page, scope, most).await
+    read_history(page, scope, filter, most).await
 }

@@ -8,7 +8,9 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::{AcquireAttributes, LockMode};
-use crate::types::{Lifetime, LockName, LockValue, Retention};
+#[cfg(feature = "server")]
+use crate::types::Token;
+use crate::types::{Lifetime, LockName, LockValue, Retention, SessionName, UnixTime};
 
 /// What both infixes begin with.
 const INFIX: &str = "/.once";
@@ -16,6 +18,10 @@ const INFIX: &str = "/.once";
 const KEY_INFIX: &str = "/.once/";
 /// What follows the name of a job in the name of a period's record.
 const PERIOD_INFIX: &str = "/.once-per/";
+
+/// How the session of an imported record is named: this text, the time, and who ran the job.
+const IMPORTED: &str = "imported success of ";
+const BY: &str = " by ";
 
 /// How often a waiter reads a record within its retention. 4: two reads in a row may fail.
 const READS_IN_RETENTION: u32 = 4;
@@ -109,6 +115,62 @@ pub(crate) fn possible_jobs(name: &LockName) -> impl Iterator<Item = &str> {
 pub(crate) fn stated_lifetime(name: &LockName, value: Option<&LockValue>) -> Option<Lifetime> {
     possible_jobs(name).next()?;
     Some(value.and_then(Lifetime::parse).unwrap_or(Lifetime::DAY))
+}
+
+/// The name of the session that imports a success. An import makes a new grant, so only that name
+/// tells when the job succeeded, and who ran it.
+#[must_use]
+pub fn import_name(at: UnixTime, by: Option<&str>) -> SessionName {
+    let mut name = format!("{IMPORTED}{}", humantime::format_rfc3339_seconds(at.time()));
+    if let Some(by) = by {
+        name.extend([BY, by]);
+    }
+    name.truncate(name.floor_char_boundary(SessionName::MAX_BYTES));
+    SessionName::new(name).expect("it is neither empty nor too long")
+}
+
+/// Reads what [`import_name`] has written.
+#[must_use]
+pub fn parse_import_name(name: &SessionName) -> Option<(UnixTime, &str)> {
+    let rest = name.as_str().strip_prefix(IMPORTED)?;
+    let (at, by) = rest.split_once(BY).unwrap_or((rest, ""));
+    Some((humantime::parse_rfc3339(at).ok()?.into(), by))
+}
+
+/// Orders the successes of a job by their grants. The token of an import says nothing.
+#[cfg(feature = "server")]
+pub(crate) fn recency(since: UnixTime, token: Token, holder: Option<&SessionName>) -> Recency {
+    let imported = holder.and_then(parse_import_name);
+    imported.map_or((since, Some(token)), |(at, _)| (at, None))
+}
+
+#[cfg(feature = "server")]
+pub(crate) type Recency = (UnixTime, Option<Token>);
+
+/// What the records of a series are for. A schedule has times with milliseconds as its keys.
+#[cfg(feature = "server")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Occasions {
+    Keys,
+    Times,
+    Periods,
+}
+
+/// Returns the series of a record, whose newest member stands for all in a table of jobs. That is
+/// its job with the longest name, so all records of a series belong to the same jobs.
+#[cfg(feature = "server")]
+pub(crate) fn series(record: &LockName) -> Option<(&str, Occasions)> {
+    let is_time = |key: &str| {
+        let time = humantime::parse_rfc3339(key);
+        time.is_ok_and(|it| humantime::format_rfc3339_millis(it).to_string() == key)
+    };
+    let job = possible_jobs(record).last().filter(|it| !it.is_empty())?;
+    let occasions = match KeyOrPeriod::of(record, job)? {
+        KeyOrPeriod::Key { key } if is_time(&key) => Occasions::Times,
+        KeyOrPeriod::Key { .. } => Occasions::Keys,
+        KeyOrPeriod::Period { .. } => Occasions::Periods,
+    };
+    Some((job, occasions))
 }
 
 /// The common beginning of the names of all records of `job`.

@@ -233,6 +233,10 @@ pub struct ServerStatus {
     /// Its own limits on the size of the state.
     #[serde(default)]
     pub limits: Option<StateLimits>,
+    /// Whether the client that asks has a quota of sessions.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub has_session_quota: bool,
     /// When this process asked for the status, and when it had it.
     #[serde(skip)]
     pub(crate) exchange: Option<(Instant, Instant)>,
@@ -358,6 +362,7 @@ impl ServerStatus {
             displaced_by: None,
             sync: None,
             limits: None,
+            has_session_quota: false,
             exchange: None,
         }
     }

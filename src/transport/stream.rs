@@ -32,6 +32,8 @@ pub struct Stream {
     security: Option<Arc<OnceLock<Security>>>,
     /// Whether it is known to have been accepted from another host.
     pub(crate) is_remote: bool,
+    /// The version of the protocol that its dialer has agreed on; zero before that.
+    pub(crate) version: u16,
 }
 
 /// How a connection that was accepted is secured.
@@ -84,6 +86,7 @@ impl Stream {
             io: Box::new(io),
             security: None,
             is_remote: false,
+            version: 0,
         }
     }
 
@@ -96,6 +99,7 @@ impl Stream {
             io: Box::new(io),
             security: Some(security),
             is_remote: false,
+            version: 0,
         }
     }
 

@@ -5,7 +5,9 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use futures::future::join_all;
 use lockservice::Clerk;
+use lockservice::clerk::TryAcquired;
 use lockservice::testkit::{Cluster, ClusterOptions, Faults, Pair, PairOptions, Uplink};
 use lockservice::transport::Servers;
 use tokio::time::{Instant, sleep};
@@ -144,4 +146,41 @@ async fn each_operation_waits_for_the_documented_syncs_of_a_cluster() {
     cluster.set_sync_time(STEP);
     let measured = measure_at(&cluster, Duration::ZERO).await;
     assert_eq!(measured, documented(SYNCS));
+}
+
+async fn herd(kit: &impl Faults) {
+    let leader = kit.servers().address(kit.leader().await).clone();
+    let uplink = Uplink::to(&Servers::of([leader]).expect("one address")).await;
+    uplink.delay(STEP);
+    let slots: Vec<_> = (0..40).map(|slot| format!("slot/{slot:02}")).collect();
+    let workers = join_all(slots.iter().map(async |slot| {
+        let clerk = uplink.builder().connect().await.expect("answered");
+        let own = clerk.acquire(format!("own/{slot}")).await.expect("free");
+        (clerk, own)
+    }));
+    let workers = workers.await;
+    let start = |count| {
+        let workers = workers[..count].iter();
+        join_all(workers.map(|(clerk, _)| clerk.request_any(&slots).try_acquire()))
+    };
+    let (steps, tried) = count(start(40)).await;
+    assert!(steps <= 14, "{steps} round trips");
+    for tried in tried {
+        let TryAcquired::Acquired(guard) = tried.expect("answered") else {
+            panic!("a slot is free");
+        };
+        guard.release().await.expect("held");
+    }
+    // Without a race, the order is that of the list.
+    let mut guards = Vec::new();
+    for (slot, (clerk, _)) in slots.iter().zip(&workers).take(8) {
+        guards.push(clerk.acquire_any(&slots).await.expect("free"));
+        assert_eq!(guards.last().map(|it| it.name().as_str()), Some(&**slot));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn forty_workers_that_start_together_share_forty_slots_in_a_few_round_trips() {
+    herd(&pair().await).await;
+    herd(&cluster().await).await;
 }

@@ -423,9 +423,9 @@ async fn a_server_of_a_newer_release_is_known(mut place: TestListener) {
     assert!(known, "{dialed:?}");
 }
 
-async fn a_dialer_of_versions_19_to_20_is_welcomed_with_19(mut place: TestListener) {
+async fn a_dialer_of_versions_20_to_21_is_welcomed_with_20(mut place: TestListener) {
     let mut dialer = place.connect().await;
-    let preface = [&b"lockserv\0\x14\0\x13"[..], &[0; 10]].concat();
+    let preface = [&b"lockserv\0\x15\0\x14"[..], &[0; 10]].concat();
     dialer.write_all(&preface).await.expect("sent");
     let mut server = place.accept().await;
     let greeted = rpc::greet(&mut server).await.expect("a preface");
@@ -433,7 +433,7 @@ async fn a_dialer_of_versions_19_to_20_is_welcomed_with_19(mut place: TestListen
     rpc::accept(&mut server).await.expect("sent");
     let mut heard = [0; 11];
     dialer.read_exact(&mut heard).await.expect("an answer");
-    assert_eq!(&heard, b"lockserv\0\x13\0");
+    assert_eq!(&heard, b"lockserv\0\x14\0");
 }
 
 async fn another_kind_of_server_is_known(mut place: TestListener) {
@@ -540,7 +540,7 @@ over_every_transport! {
     a_newer_release_is_told_our_versions
     a_newer_release_that_hangs_up_at_once_is_known_all_the_same
     a_server_of_a_newer_release_is_known
-    a_dialer_of_versions_19_to_20_is_welcomed_with_19
+    a_dialer_of_versions_20_to_21_is_welcomed_with_20
     another_kind_of_server_is_known
     a_malformed_preface_is_refused
     a_half_open_connection_only_waits

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use arbitrary::Arbitrary;
 use lockservice::internals::service::{
-    EntryChange, HistoryRequest, Position, ScanCursor, Scope, Verb, WatchCursor, WatchRequest,
+    EntryChange, HistoryRequest, Position, Records, ScanCursor, Scope, Search, Verb, WatchCursor,
+    WatchRequest,
 };
 use lockservice::internals::types::LockPatterns;
 use lockservice::protocol::{Cursor, Revision};
@@ -82,10 +83,7 @@ impl AnyRequest {
             Request::Break { .. } => Request::Show { name },
             Request::Show { .. } => Request::List {
                 prefix: self.text.clone(),
-                from: Cursor {
-                    shard: self.number,
-                    after: self.optional(0, name),
-                },
+                from: self.cursor(),
                 visible: self.visible(),
             },
             Request::List { .. } => Request::Poll {
@@ -140,11 +138,7 @@ impl AnyRequest {
                 session,
                 acquired,
             },
-            Request::HeldName { .. } => Request::History(Box::new(HistoryRequest {
-                scope: self.scope(),
-                before: self.optional(2, self.position(known)),
-                most: self.acquired.value(),
-            })),
+            Request::HeldName { .. } => Request::History(self.history(known).into()),
             Request::History(_) => Request::CheckRecords,
             Request::CheckRecords => Request::AcquireEntry {
                 client,
@@ -169,8 +163,33 @@ impl AnyRequest {
             },
             Request::RaiseTokens { .. } => Request::IsRecorded { name },
             Request::IsRecorded { .. } => Request::Withdraw { id, acquired },
-            Request::Withdraw { .. } => return None,
+            Request::Withdraw { .. } => Request::Search(Box::new(Search {
+                prefix: self.text.clone(),
+                visible: self.visible(),
+                from: self.cursor(),
+                until: self.number.rotate_left(4),
+                records: [Records::All, Records::Without, Records::Newest]
+                    [usize::from(self.choice % 3)],
+                is_whole: self.optional(2, ()).is_some(),
+            })),
+            Request::Search(_) => Request::JobHistory(self.history(known).into()),
+            Request::JobHistory(_) => return None,
         })
+    }
+
+    fn cursor(&self) -> Cursor {
+        Cursor {
+            shard: self.number,
+            after: self.optional(0, self.name.name()),
+        }
+    }
+
+    fn history(&self, known: &Known) -> HistoryRequest {
+        HistoryRequest {
+            scope: self.scope(),
+            before: self.optional(2, self.position(known)),
+            most: self.acquired.value(),
+        }
     }
 
     /// Returns `value` if `choice` has this bit.

@@ -2,9 +2,9 @@
 //!
 //! The timeout applies to each request, not to the command: many records take many requests.
 
-mod check;
+pub(super) mod check;
 mod due;
-mod import;
+pub(super) mod import;
 mod options;
 mod table;
 
@@ -23,10 +23,11 @@ use super::{exit_after, print, print_either};
 use crate::exit::{Exit, complain};
 use crate::records::Success;
 use crate::saved;
-use crate::view::jobs::Jobs;
+use crate::view::jobs::{Jobs, JobsView};
 use crate::view::table::terminal_width;
 use lockservice::clerk::{Clerk, InspectError};
 use lockservice::internals::record::{KeyOrPeriod, split};
+use lockservice::internals::service::{HistoryFilter, Records};
 
 pub(super) async fn run(mut client: LazyClient, options: JobsOptions) -> Exit {
     if options.command.is_some() && (options.json || !options.prefix.is_empty()) {
@@ -51,16 +52,20 @@ async fn execute(client: &mut LazyClient, options: JobsOptions) -> Result<Exit, 
 }
 
 async fn list(clerk: &Clerk, prefix: &str, is_json: bool) -> Result<Exit, InspectError> {
-    let mut jobs = Jobs::new(prefix, usize::MAX);
-    let locks = clerk.list(prefix).await?;
-    let retained: Vec<_> = locks.iter().flat_map(Success::retained).collect();
-    warn_of_mixed_forms(&retained);
-    jobs.extend(retained);
-    jobs.extend(ended_successes(clerk, prefix).await?);
-    let view = jobs.view(&locks);
+    let view = read_jobs(clerk, prefix).await?;
     let text = || table::jobs_table(&view.jobs, SystemTime::now(), terminal_width());
     let printed = print_either(is_json, || to_string_pretty(&view), text);
     Ok(exit_after(printed.await, Exit::Yes))
+}
+
+pub(super) async fn read_jobs(clerk: &Clerk, prefix: &str) -> Result<JobsView, InspectError> {
+    let mut jobs = Jobs::new(prefix, usize::MAX);
+    let locks = clerk.filtered_list(prefix, Records::Newest).await?;
+    let retained: Vec<_> = locks.iter().flat_map(Success::retained).collect();
+    warn_of_mixed_forms(&retained);
+    jobs.extend(retained);
+    jobs.extend(ended_successes(clerk, prefix, HistoryFilter::Jobs).await?);
+    Ok(jobs.view(&locks))
 }
 
 /// Warns of each job with records of both a schedule and a duration, as each form runs by itself.

@@ -181,7 +181,7 @@ impl LazyClient {
         .await
     }
 
-    /// Inspects locks, within the timeout in all.
+    /// Makes one inspection, within the timeout in all.
     pub(super) async fn inspect<T>(
         &mut self,
         request: impl AsyncFnOnce(&Clerk) -> Result<T, InspectError>,
@@ -192,13 +192,21 @@ impl LazyClient {
         }
     }
 
-    /// Begins to watch, and returns the locks that are held, within the timeout in all.
+    /// Makes an inspection of many requests. The timeout limits each of them.
+    pub(super) async fn read<T>(
+        &mut self,
+        requests: impl AsyncFnOnce(&Clerk) -> Result<T, InspectError>,
+    ) -> Result<T, Failure> {
+        Ok(requests(&self.clerk().await?).await?)
+    }
+
+    /// Begins to watch, and returns the locks that are held.
     pub(super) async fn watch(
         &mut self,
         prefix: &str,
         every: Duration,
     ) -> Result<(Watch, Vec<LockChange>), Failure> {
-        self.inspect(async |clerk| {
+        self.read(async |clerk| {
             let mut watch = clerk.watch(prefix).every(every);
             let held = watch.changes_now().await?;
             Ok((watch, held))

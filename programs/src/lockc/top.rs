@@ -22,6 +22,7 @@ use crate::output::answer::{self, Unwritten};
 use crate::signals::StopSignals;
 use crate::view::status::ClusterStatus;
 use lockservice::internals::server::SomeLocks;
+use lockservice::internals::service::{Records, Search};
 
 /// The maximum number of locks that are searched for the busiest ones.
 const MAX_LOCKS: usize = 10_000;
@@ -130,12 +131,12 @@ async fn show(client: &mut LazyClient, every: Duration, terminal: &Terminal) -> 
 }
 
 /// Searches for the busiest locks.
-async fn search(client: &mut LazyClient) -> Result<Contention, String> {
-    let search = client.inspect(async |clerk| {
+pub(super) async fn search(client: &mut LazyClient) -> Result<Contention, String> {
+    let search = client.read(async |clerk| {
         let list = || async {
             let mut locks = Vec::new();
-            clerk.find_locks("", MAX_LOCKS, &mut locks).await?;
-            let is_truncated = locks.len() >= MAX_LOCKS;
+            let search = Search::new("", Records::Without);
+            let is_truncated = clerk.find_locks(search, MAX_LOCKS, &mut locks).await?;
             Ok(SomeLocks {
                 locks,
                 is_truncated,

@@ -4,7 +4,7 @@ use crate::clerk::call::typed;
 use crate::clerk::error::InspectError;
 use crate::clerk::text::sent_prefix;
 use crate::clerk::{Clerk, IntoLockName, checked};
-use crate::service::{History, Scope, read_history};
+use crate::service::{History, HistoryFilter, Scope, read_history};
 
 impl Clerk {
     /// Returns the ended grants of the owned locks whose names begin with `prefix`: who held them,
@@ -36,10 +36,20 @@ impl Clerk {
     /// # }
     /// ```
     pub async fn history(&self, prefix: &str) -> Result<History, InspectError> {
+        self.filtered_history(prefix, HistoryFilter::All).await
+    }
+
+    /// As [`history`](Self::history), but it may lack the grants that `filter` does not ask for.
+    #[doc(hidden)]
+    pub async fn filtered_history(
+        &self,
+        prefix: &str,
+        filter: HistoryFilter,
+    ) -> Result<History, InspectError> {
         let prefix = sent_prefix(prefix)?.to_owned();
         let visible = None;
         let scope = Scope::Prefix { prefix, visible };
-        self.read_history(scope, usize::MAX).await
+        self.read_history(scope, filter, usize::MAX).await
     }
 
     /// Returns the last `count` ended grants of the lock `name`, as [`history`](Self::history)
@@ -61,12 +71,17 @@ impl Clerk {
         name: impl IntoLockName,
         count: usize,
     ) -> Result<History, InspectError> {
-        self.read_history(Scope::Holders(checked(name)?), count)
-            .await
+        let scope = Scope::Holders(checked(name)?);
+        self.read_history(scope, HistoryFilter::All, count).await
     }
 
-    async fn read_history(&self, scope: Scope, most: usize) -> Result<History, InspectError> {
+    async fn read_history(
+        &self,
+        scope: Scope,
+        filter: HistoryFilter,
+        most: usize,
+    ) -> Result<History, InspectError> {
         let page = |request| async move { self.inspect(&request).await.map(typed) };
-        read_history(page, scope, most).await
+        read_history(page, scope, filter, most).await
     }
 }

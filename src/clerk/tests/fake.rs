@@ -265,7 +265,7 @@ impl Fake {
     /// The number of requests to list locks.
     pub(super) fn listings(&self) -> usize {
         let asked = self.asked();
-        let is_list = |request: &&Request| matches!(request, Request::List { .. });
+        let is_list = |request: &&Request| matches!(request, Request::Search(_));
         asked.iter().filter(is_list).count()
     }
 
@@ -420,6 +420,8 @@ impl Fake {
             | Request::AcquireEntry { .. }
             | Request::ChangeEntry { .. }
             | Request::Grants { .. }
+            | Request::Search(_)
+            | Request::JobHistory(_)
             | Request::List { .. } => script.unleased,
             Request::OpenSession { terms: Some(_), .. } => script.leased,
             Request::Call { id, .. }
@@ -535,7 +537,7 @@ impl Fake {
                 };
                 Answer::Name(script.asked.iter().rev().find_map(name))
             }
-            Request::List { prefix, .. } => Answer::Page(script.page(prefix).into()),
+            Request::Search(search) => Answer::Page(script.page(&search.prefix).into()),
             _ => Answer::Done,
         })
     }
@@ -621,6 +623,8 @@ fn kind_of(request: &Request) -> Option<Kind> {
         | Request::ShowWithoutAttributes { .. }
         | Request::Show { .. }
         | Request::List { .. }
+        | Request::Search(_)
+        | Request::JobHistory(_)
         | Request::KeepAlive { .. }
         | Request::Watch(_)
         | Request::History(_)

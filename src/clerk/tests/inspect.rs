@@ -112,14 +112,14 @@ async fn a_deadlock_that_the_next_inspection_does_not_find_is_inspected_again() 
     let clerk = pair.clerk().await;
     pair.a.holds(&circle());
     let other_grant = lock("a", &[(3, 12)], &[2]);
-    pair.a.shows([other_grant.clone()]);
+    pair.a.shows([other_grant.clone(), other_grant.clone()]);
     let why = clerk.wait_graph("a").await.expect("answered");
     assert!(why.is_deadlock());
     assert_eq!(pair.a.listings(), 2);
 
-    let [_, b] = circle();
+    let [a, b] = circle();
     let changes_each_time = [other_grant, b].into_iter().cycle().take(6);
-    pair.a.shows(changes_each_time);
+    pair.a.shows([a].into_iter().chain(changes_each_time));
     let why = clerk.wait_graph("a").await.expect("answered");
     assert!(!why.is_deadlock());
     assert_eq!((why.locks().len(), why.waits().len()), (2, 2));
@@ -139,4 +139,14 @@ async fn why_without_a_lock_name_or_an_answer_is_an_error() {
         error,
         InspectError::Unavailable(Unavailable::Unanswered { .. })
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_graph_of_a_free_lock_needs_no_listing() {
+    let pair = Pair::up().await;
+    let clerk = pair.clerk().await;
+    pair.a.holds(&circle());
+    let why = clerk.wait_graph("free").await.expect("answered");
+    assert!(!why.is_deadlock() && !why.is_truncated());
+    assert_eq!(pair.a.listings(), 0);
 }

@@ -8,10 +8,10 @@ use super::{Leader, Plan, PlanContext};
 use crate::config::MAX_NOTIFICATIONS;
 use crate::machine::Machine;
 use crate::service::{
-    Answer, Cursor, EntryState, InView, LockInfo, Notifications, QueueEntryInfo, Refusal,
-    WatchRequest,
+    Answer, EntryState, HistoryFilter, HistoryRequest, InView, LockInfo, Notifications, Page,
+    QueueEntryInfo, Refusal, Search, WatchRequest,
 };
-use crate::types::{LockName, LockPatterns, View};
+use crate::types::View;
 
 /// Returns the answer to a poll that does not wait, or has waited long enough.
 pub(crate) fn poll_answer(
@@ -46,6 +46,10 @@ pub(super) fn notifications(
     InView { view, answer }
 }
 
+pub(super) fn history(machine: &Machine, request: &HistoryRequest, filter: HistoryFilter) -> Plan {
+    Plan::Read(Ok(Answer::History(machine.history(request, filter).into())))
+}
+
 impl<T> Leader<T> {
     /// Answers with the entries of a lock. The machine knows the remaining time of a
     /// retention only roughly, so the leader's timers replace it.
@@ -54,20 +58,11 @@ impl<T> Leader<T> {
         Plan::Read(Ok(Answer::Lock(lock.into())))
     }
 
-    pub(super) fn list(
-        &self,
-        context: PlanContext<'_>,
-        prefix: &str,
-        visible: Option<&LockPatterns>,
-        from: &Cursor,
-    ) -> Plan {
-        let is_listed = |name: &LockName| {
-            name.as_str().starts_with(prefix) && visible.is_none_or(|it| it.matches(name))
-        };
-        let mut page = context.machine.list(&is_listed, from);
+    pub(super) fn list(&self, context: PlanContext<'_>, search: &Search) -> Page {
+        let mut page = context.machine.list(search);
         let locks = page.locks.iter_mut();
         locks.for_each(|lock| self.update_remaining_time(context, lock));
-        Plan::Read(Ok(Answer::Page(page.into())))
+        page
     }
 
     pub(super) fn watch(&mut self, context: PlanContext<'_>, request: &WatchRequest) -> Plan {

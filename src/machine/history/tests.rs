@@ -88,6 +88,10 @@ impl World {
 
     /// Reads all pages. Returns the grants, the oldest first, and since when they are complete.
     fn read(&self, prefix: &str) -> (Vec<EndedGrant>, u64) {
+        self.read_filtered(prefix, HistoryFilter::All)
+    }
+
+    fn read_filtered(&self, prefix: &str, filter: HistoryFilter) -> (Vec<EndedGrant>, u64) {
         let prefix = prefix.to_owned();
         let visible = None;
         let mut request = HistoryRequest {
@@ -97,7 +101,7 @@ impl World {
         };
         let mut grants = Vec::new();
         loop {
-            let page = self.machine.history(&request);
+            let page = self.machine.history(&request, filter);
             let bytes = postcard::to_vec(&page).expect("it encodes").len();
             assert!(bytes < crate::config::MAX_PAYLOAD_BYTES, "{bytes}");
             grants.extend(page.grants);
@@ -290,11 +294,14 @@ fn a_restricted_reader_learns_nothing_of_other_locks() {
     let page = |prefix: &str| {
         let visible = Some(["open".parse().expect("a pattern")].into_iter().collect());
         let prefix = prefix.to_owned();
-        world.machine.history(&HistoryRequest {
-            scope: Scope::Prefix { prefix, visible },
-            before: None,
-            most: u64::MAX,
-        })
+        world.machine.history(
+            &HistoryRequest {
+                scope: Scope::Prefix { prefix, visible },
+                before: None,
+                most: u64::MAX,
+            },
+            HistoryFilter::All,
+        )
     };
     assert_eq!(page("").grants.len(), 1);
     assert_eq!(page("secr"), page("guess"));
@@ -370,11 +377,14 @@ fn a_page_visits_a_bounded_number_of_grants() {
     let mut world = World::new(16 << 20);
     world.run(["rare"]);
     world.run(vec!["busy"; MAX_VISITED]);
-    let page = world.machine.history(&HistoryRequest {
-        scope: Scope::Holders(name("rare")),
-        before: None,
-        most: 1,
-    });
+    let page = world.machine.history(
+        &HistoryRequest {
+            scope: Scope::Holders(name("rare")),
+            before: None,
+            most: 1,
+        },
+        HistoryFilter::All,
+    );
     assert!(page.grants.is_empty() && page.next.is_some());
     assert_eq!(world.read("rare").0.len(), 1);
 }
@@ -421,4 +431,32 @@ fn a_snapshot_leaves_no_waiter_of_the_old_state_behind() {
     assert_eq!(world.grants().queued.len(), 1);
     world.machine.replace_state(Machine::default());
     assert!(world.grants().queued.is_empty());
+}
+
+#[test]
+fn the_history_of_jobs_has_the_last_ended_record_of_each_and_nothing_else() {
+    let mut world = World::new(SMALL);
+    let session = world.open();
+    let mut tokens = Vec::new();
+    for lock in ["a/.once/1", "a/.once/2", "a/.once/3", "b/.once/1", "spaced"] {
+        let (acquired, token) = world.acquire(session, lock);
+        let retention = Retention::new(Duration::from_mins(1)).expect("a retention");
+        let id = world.id(session);
+        world.apply(&Command::Retain {
+            id,
+            acquired,
+            retention,
+        });
+        world.release(session, acquired);
+        tokens.push(token.expect("it is free"));
+    }
+    // The last success of `a` is not the last of its records to end.
+    for index in [0, 2, 1, 3, 4] {
+        let (token, left) = (tokens[index], Retention::ZERO);
+        world.apply(&Command::Elapse { token, left });
+    }
+    world.run(["a", "c/.once/failed"]);
+    let (grants, _) = world.read_filtered("", HistoryFilter::Jobs);
+    let names: Vec<_> = grants.iter().map(|it| it.name.as_str()).collect();
+    assert_eq!(names, ["a/.once/3", "a/.once/2", "b/.once/1"]);
 }

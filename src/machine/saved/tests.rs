@@ -1,6 +1,8 @@
+use std::collections::BTreeSet;
+
 use super::*;
 use crate::machine::Outcome;
-use crate::service::{AcquireOptions, Acquired, CallId, Verb};
+use crate::service::{AcquireOptions, Acquired, CallId, Records, Search, Verb};
 
 const DATE: UnixTime = UnixTime(1_000_000);
 const CLUSTER: ClusterId = ClusterId(7);
@@ -195,4 +197,63 @@ fn holders_that_exclude_each_other_are_refused() {
     };
     assert_eq!(state.contents(), expected);
     assert_eq!(state.highest_token(), Token(0));
+}
+
+/// Reads all pages. Returns the names, and the number of pages.
+fn listed(machine: &Machine, records: Records) -> (BTreeSet<String>, usize) {
+    let mut search = Search::new("", records);
+    let mut names = BTreeSet::new();
+    for pages in 1.. {
+        let page = machine.list(&search);
+        names.extend(page.locks.iter().map(|it| it.name.to_string()));
+        match page.next {
+            Some(next) => search.from = next,
+            None => return (names, pages),
+        }
+    }
+    unreachable!("a listing ends")
+}
+
+#[test]
+fn a_listing_leaves_out_all_records_or_the_older_ones_unless_they_are_in_use() {
+    let mut state = SavedState::new(DATE, Token(0));
+    let mut add = |record: &str, imported: Option<u64>| {
+        let holder = SavedHolder {
+            session_name: imported.map(|at| record::import_name(UnixTime(at), None)),
+            ..SavedHolder::of_record(name(record), DATE, Lifetime::DAY)
+        };
+        state.add_retained(holder).unwrap();
+    };
+    for job in 0..300 {
+        add(&format!("{job}/.once/new"), Some(2));
+        add(&format!("{job}/.once/old"), Some(1));
+    }
+    let kinds = [
+        "a/.once/k",
+        "a/.once/2031-04-05T01:00:00.000Z",
+        "a/.once-per/5s/10",
+    ];
+    for record in ["a/.once/awaited", "a/.once/j"].iter().chain(&kinds) {
+        add(record, None);
+    }
+    let mut machine = restored(state, 0);
+    acquire(&mut machine, "a/.once/awaited", 10);
+    acquire(&mut machine, "a/.once/unfinished", 10);
+    let in_use = ["a/.once/awaited", "a/.once/unfinished"].map(str::to_owned);
+    assert_eq!(
+        listed(&machine, Records::Without),
+        (in_use.clone().into(), 1)
+    );
+
+    let (newest, pages) = listed(&machine, Records::Newest);
+    let of_jobs = (0..300).map(|job| format!("{job}/.once/new"));
+    let needed: BTreeSet<_> = of_jobs
+        .chain(in_use)
+        .chain(kinds.map(str::to_owned))
+        .collect();
+    assert!(pages > 1 && newest.is_superset(&needed), "{pages}");
+
+    let of_a = machine.list(&Search::new("a/", Records::Newest)).locks;
+    assert_eq!(of_a.len(), 5, "{of_a:?}");
+    assert_eq!(listed(&machine, Records::All).0.len(), 606);
 }

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::*;
 use crate::config::{MAX_FRAME_BYTES, MAX_REQUEST_BYTES};
 use crate::rpc::{ServerTransport, server_transport, without_deadline};
-use crate::service::{Answers, MAX_BATCH_REQUESTS};
+use crate::service::{Answers, MAX_BATCH_REQUESTS, Versions};
 use crate::service::{Detailed, Kind as _, LockServiceRequest, LockServiceResponse, exchanges};
 use crate::types::LockName;
 
@@ -26,8 +26,14 @@ impl Link {
     }
 
     fn with_limit(max_in_flight: usize) -> Self {
+        Self::of_version(Versions::OURS.newest, max_in_flight)
+    }
+
+    fn of_version(version: u16, max_in_flight: usize) -> Self {
         let (near, far) = duplex(MAX_FRAME_BYTES);
-        let (client, running) = Batcher::over(Stream::new(near), max_in_flight);
+        let mut near = Stream::new(near);
+        near.version = version;
+        let (client, running) = Batcher::over(near, max_in_flight);
         tokio::spawn(running);
         let server = server_transport(Stream::new(far), MAX_REQUEST_BYTES);
         Self { client, server }
@@ -245,5 +251,23 @@ async fn answers_of_the_wrong_number_or_type_are_failures() {
         for reply in join_all(calls).await {
             assert_eq!(reply.expect("no panic"), Err(Failure::Disconnected));
         }
+    }
+}
+
+#[tokio::test]
+async fn a_server_of_version_19_gets_no_newer_request() {
+    let name = LockName::new("x").expect("a name");
+    let is_new = |it: &Request| matches!(it, Request::Search(_) | Request::JobHistory(_));
+    let new = exchanges(&name).into_iter().filter(|(it, _)| is_new(it));
+    let new: Vec<_> = new.map(|(request, _)| request).collect();
+    assert_eq!(new.len(), 2);
+    for (version, request) in [19, 20]
+        .into_iter()
+        .flat_map(|it| new.iter().map(move |to| (it, to)))
+    {
+        let mut link = Link::of_version(version, 1);
+        let _reply = link.ask(request.clone());
+        let (_, sent) = link.batch().await;
+        assert_eq!(is_new(&sent[0]), version == 20, "{sent:?}");
     }
 }

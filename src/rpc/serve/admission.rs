@@ -11,12 +11,23 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use super::Cost;
 use crate::config::FEW_REQUESTS;
 
+/// How many large answers a server makes beyond one for each connection. 128: two distant listings
+/// at full speed. They take at most 6 MiB, even if no client reads.
+pub(super) const EXTRA_LARGE: usize = 128;
+
 /// The unanswered requests of a server. Clones share the counter.
 #[derive(Debug, Clone)]
 pub(crate) struct AdmissionControl {
-    unanswered: Arc<AtomicUsize>,
+    counters: Arc<Counters>,
     most: usize,
-    throttled: Arc<AtomicU64>,
+}
+
+#[derive(Debug, Default)]
+struct Counters {
+    unanswered: AtomicUsize,
+    throttled: AtomicU64,
+    /// The large requests in progress that are not the first of their connections.
+    extra_large: AtomicUsize,
 }
 
 /// The unanswered requests of a connection. They count as answered when this is dropped.
@@ -28,21 +39,22 @@ pub(crate) struct PendingRequests {
     watches: usize,
     /// How many of them are polls.
     polls: usize,
+    /// How many of them are large, and in progress.
+    large: usize,
 }
 
 impl AdmissionControl {
     /// Creates the counter of a server that executes up to `calls` at a time.
     pub(crate) fn new(calls: usize) -> Self {
         Self {
-            unanswered: Arc::default(),
+            counters: Arc::default(),
             most: calls.saturating_mul(2),
-            throttled: Arc::default(),
         }
     }
 
     /// How many messages were refused before any handler saw them.
     pub(crate) fn throttled(&self) -> u64 {
-        self.throttled.load(Ordering::Relaxed)
+        self.counters.throttled.load(Ordering::Relaxed)
     }
 
     pub(crate) fn connection(&self) -> PendingRequests {
@@ -51,6 +63,7 @@ impl AdmissionControl {
             unanswered: 0,
             watches: 0,
             polls: 0,
+            large: 0,
         }
     }
 }
@@ -63,10 +76,29 @@ impl PendingRequests {
     }
 
     pub(super) fn has_room_for_watch(&self) -> bool {
-        let AdmissionControl {
-            unanswered, most, ..
-        } = &self.admission;
-        self.unanswered < FEW_REQUESTS || unanswered.load(Ordering::Relaxed) < *most
+        let AdmissionControl { counters, most } = &self.admission;
+        self.unanswered < FEW_REQUESTS || counters.unanswered.load(Ordering::Relaxed) < *most
+    }
+
+    /// Begins a large request, if it is the connection's only one, or the server has room.
+    pub(super) fn try_begin_large(&mut self) -> bool {
+        let take = |taken| (taken < EXTRA_LARGE).then_some(taken + 1);
+        let extra = &self.admission.counters.extra_large;
+        let may_begin = self.large == 0
+            || extra
+                .try_update(Ordering::Relaxed, Ordering::Relaxed, take)
+                .is_ok();
+        self.large += usize::from(may_begin);
+        may_begin
+    }
+
+    /// Notes that the answer to a large request is written.
+    pub(super) fn end_large(&mut self) {
+        self.large -= 1;
+        if self.large > 0 {
+            let extra = &self.admission.counters.extra_large;
+            extra.fetch_sub(1, Ordering::Relaxed);
+        }
     }
 
     /// How many requests are unanswered.
@@ -81,7 +113,10 @@ impl PendingRequests {
 
     /// Counts a message that is refused.
     pub(super) fn note_throttled(&self) {
-        self.admission.throttled.fetch_add(1, Ordering::Relaxed);
+        self.admission
+            .counters
+            .throttled
+            .fetch_add(1, Ordering::Relaxed);
     }
 
     /// Notes that requests have been read.
@@ -89,7 +124,7 @@ impl PendingRequests {
         self.watches += usize::from(cost == Cost::Watch);
         self.polls += usize::from(cost == Cost::Poll);
         self.unanswered += cost.requests();
-        let all = &self.admission.unanswered;
+        let all = &self.admission.counters.unanswered;
         all.fetch_add(cost.requests(), Ordering::Relaxed);
     }
 
@@ -98,15 +133,17 @@ impl PendingRequests {
         self.watches -= usize::from(cost == Cost::Watch);
         self.polls -= usize::from(cost == Cost::Poll);
         self.unanswered -= cost.requests();
-        let all = &self.admission.unanswered;
+        let all = &self.admission.counters.unanswered;
         all.fetch_sub(cost.requests(), Ordering::Relaxed);
     }
 }
 
 impl Drop for PendingRequests {
     fn drop(&mut self) {
-        let all = &self.admission.unanswered;
+        let all = &self.admission.counters.unanswered;
         all.fetch_sub(self.unanswered, Ordering::Relaxed);
+        let extra = &self.admission.counters.extra_large;
+        extra.fetch_sub(self.large.saturating_sub(1), Ordering::Relaxed);
     }
 }
 
@@ -122,7 +159,7 @@ mod tests {
         while greedy.has_room() {
             greedy.add(Cost::Requests(1));
         }
-        assert_eq!(admission.unanswered.load(Ordering::Relaxed), 10);
+        assert_eq!(admission.counters.unanswered.load(Ordering::Relaxed), 10);
         for _ in 0..FEW_REQUESTS {
             assert!(modest.has_room());
             modest.add(Cost::Requests(1));
@@ -135,6 +172,6 @@ mod tests {
         modest.add(Cost::Requests(1));
         assert!(modest.has_room());
         drop(modest);
-        assert_eq!(admission.unanswered.load(Ordering::Relaxed), 0);
+        assert_eq!(admission.counters.unanswered.load(Ordering::Relaxed), 0);
     }
 }

@@ -119,25 +119,31 @@ async fn a_connection_that_may_not_read_still_writes_ready_answers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn large_requests_are_executed_one_at_a_time_and_delay_no_other_call() {
-    let pending = AdmissionControl::new(1_000).connection();
-    let (client, begun, gate) = gated(
-        |n| {
-            if *n == 99 {
-                Cost::Requests(1)
-            } else {
-                Cost::Large
-            }
-        },
-        pending,
-    );
-    let large = call_all(&client, 0..20);
-    let other = call_all(&client, 99..100).await.expect("no panic");
-    assert_eq!(other.first().map(Result::is_ok), Some(true));
-    assert_eq!(begun.load(Ordering::Relaxed), 1);
-    gate.add_permits(1);
-    let answers = large.await.expect("it does not panic");
-    assert!(answers.iter().all(Result::is_ok), "{answers:?}");
+async fn connections_share_the_room_for_large_requests_which_delay_no_other_call() {
+    let admission = AdmissionControl::new(1_000);
+    let cost = |n: &u64| match n {
+        99 => Cost::Requests(1),
+        _ => Cost::Large,
+    };
+    let begin = async || {
+        let (client, begun, gate) = gated(cost, admission.connection());
+        let large = call_all(&client, 100..300);
+        sleep(Duration::from_millis(1)).await;
+        let other = call_all(&client, 99..100).await.expect("no panic");
+        assert_eq!(other.first().map(Result::is_ok), Some(true));
+        let finish = async move || {
+            gate.add_permits(1);
+            let answers = large.await.expect("it does not panic");
+            assert!(answers.iter().all(Result::is_ok), "{answers:?}");
+        };
+        (begun.load(Ordering::Relaxed), finish)
+    };
+    let (first, finish_first) = begin().await;
+    let (second, finish_second) = begin().await;
+    assert_eq!([first, second], [1 + admission::EXTRA_LARGE, 1]);
+    finish_second().await;
+    finish_first().await;
+    assert_eq!(begin().await.0, first);
 }
 
 #[tokio::test(start_paused = true)]

@@ -45,7 +45,8 @@ fn each_request_needs_its_right_to_its_lock() {
         for right in [None].into_iter().chain(Right::ALL.map(Some)) {
             for (mut request, _) in exchanges(&name(lock)) {
                 let method = match &request {
-                    Request::Watch(_) | Request::History(_) => "Observe",
+                    Request::Watch(_) | Request::History(_) | Request::JobHistory(_) => "Observe",
+                    Request::Search(_) => "List",
                     Request::SetValue { .. } => "SetValue",
                     Request::IsHeld { .. } | Request::IsRecorded { .. } => "IsHeld",
                     Request::CheckRecords => "CheckRecords",

@@ -9,7 +9,8 @@ use super::*;
 use crate::config::LEASE;
 use crate::inspect::samples::free;
 use crate::service::{
-    EntryChange, LockMode, Position, Scope, SessionEntry, Updates, WatchCursor, WatchRequest,
+    EntryChange, LockMode, Position, Records, Scope, Search, SessionEntry, Updates, WatchCursor,
+    WatchRequest,
 };
 use crate::types::{ClusterId, Lease, OpNumber, ServerId};
 
@@ -95,6 +96,13 @@ fn history(name: LockName) -> (Request, Answer) {
         Request::History(request.into()),
         Answer::History(page.into()),
     )
+}
+
+fn job_history(name: LockName) -> (Request, Answer) {
+    let (Request::History(request), answer) = history(name) else {
+        panic!("it asks for the history");
+    };
+    (Request::JobHistory(request), answer)
 }
 
 fn watched(name: LockName) -> (Request, Answer) {
@@ -255,6 +263,11 @@ pub(crate) fn exchanges(name: &LockName) -> Vec<(Request, Answer)> {
         (Request::IsHeld { name: name.clone() }, Answer::Call(true)),
         held_name(name.clone()),
         history(name.clone()),
+        job_history(name.clone()),
+        (
+            Request::Search(Search::new("x", Records::Newest).into()),
+            Answer::Found(page.clone().into()),
+        ),
         (Request::CheckRecords, Answer::Done),
         (Request::RaiseTokens { above: Token(7) }, Answer::Done),
         (Request::Show { name }, Answer::Lock(free("x").into())),

@@ -12,6 +12,7 @@ use crate::lockc::members::for_leader;
 use lockservice::clerk::ClerkBuilder;
 use lockservice::inspect::LockInfo;
 use lockservice::internals::record::split;
+use lockservice::internals::service::{Records, Search};
 
 /// The most names that are offered: more than a person reads.
 const MAX_NAMES: usize = 1_000;
@@ -27,6 +28,7 @@ pub(super) async fn names(cluster: &Cluster, prefix: &str, within: Duration) -> 
     let names = names.filter(|name| is_printable(name)).map(str::to_owned);
     let mut names: Vec<_> = names.take(MAX_NAMES).collect();
     names.sort();
+    names.dedup();
     names
 }
 
@@ -50,7 +52,9 @@ pub(super) async fn members(cluster: &Cluster, within: Duration) -> Vec<Candidat
 /// Collects the locks whose names begin with `prefix`. Ignores errors, as nobody would read them.
 async fn find(builder: ClerkBuilder, prefix: &str, locks: &mut Vec<LockInfo>) {
     if let Ok(clerk) = builder.connect().await {
-        let _ = clerk.find_locks(prefix, MAX_NAMES, locks).await;
+        let _ = clerk
+            .find_locks(Search::new(prefix, Records::All), MAX_NAMES, locks)
+            .await;
         clerk.close().await;
     }
 }

@@ -11,6 +11,7 @@ use crate::lockc::{exit_after, print};
 use crate::records::Success;
 use lockservice::clerk::{Clerk, InspectError};
 use lockservice::internals::record::{prefix_of, prefixes_of};
+use lockservice::internals::service::{HistoryFilter, Records};
 use lockservice::types::UnixTime;
 
 /// An exit code, and what to say after the name of the job.
@@ -73,16 +74,25 @@ async fn check_age(clerk: &Clerk, job: &str, within: Duration) -> Result<Verdict
     })
 }
 
-/// The successes of `job`. Reads the history only if no retained one `passes`.
-async fn successes(
+/// The successes of `job`, as far as they matter. The newest record usually `passes`. Only if it
+/// does not are the others read, and then the history.
+pub(in crate::lockc) async fn successes(
     clerk: &Clerk,
     job: &str,
     passes: impl Fn(&Success) -> bool,
 ) -> Result<Vec<Success>, InspectError> {
     let prefix = prefix_of(job);
-    let mut successes = retained_successes(clerk, &prefix).await?;
+    let newest = retained_successes(clerk, &prefix, Records::Newest).await?;
+    let newest = newest.into_iter().filter(|it| it.is_of(job));
+    let newest = newest.max_by_key(Success::recency);
+    let is_past = |it: &Success| UnixTime(it.at).time() <= SystemTime::now();
+    let mut successes = match newest {
+        Some(newest) if passes(&newest) && is_past(&newest) => return Ok(vec![newest]),
+        Some(_) => retained_successes(clerk, &prefix, Records::All).await?,
+        None => Vec::new(),
+    };
     if !successes.iter().any(|it| it.is_of(job) && passes(it)) {
-        successes.extend(ended_successes(clerk, &prefix).await?);
+        successes.extend(ended_successes(clerk, &prefix, HistoryFilter::All).await?);
     }
     successes.retain(|it| it.is_of(job));
     if successes.is_empty() {

@@ -4,15 +4,18 @@
 //! are imported, or after an import that has failed among them.
 
 mod item;
+mod present;
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::fmt::{Display, Write as _};
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 
 use self::item::{Item, Outcome};
+use self::present::Present;
 use super::options::ImportOptions;
 use crate::escape::escaped;
 use crate::exit::{Exit, complain};
@@ -21,25 +24,35 @@ use crate::lockc::print;
 use crate::lockc::survey::{Wait, leading, survey};
 use crate::saved::{Saved, SavedFile, SavedLocks, read_text};
 use crate::text::counted;
-use lockservice::clerk::{Clerk, Denial, Error, Unavailable};
+use lockservice::clerk::{Clerk, Denial, Error, ServerStatus, Unavailable};
+use lockservice::internals::config::CALLS_IN_FLIGHT;
+use lockservice::internals::service::Window;
 use lockservice::internals::user_file::FileKind;
 use lockservice::types::LockName;
 
-/// How many locks or records are imported at once. 64 share the round trips and the writes to disk.
-/// After a refusal, as by a quota of sessions, the import uses the next number.
-const IN_FLIGHT: [usize; 3] = [64, 8, 1];
+/// How many locks or records are imported at once from nearby. 64 share the round trips and the
+/// writes to disk.
+const IN_FLIGHT: usize = 64;
+
+/// The time for each call at the full rate, which is 4,000 records a second with five calls each.
+const CALL_INTERVAL: Duration = Duration::from_micros(50);
+
+/// By which factor fewer items are in flight after a refusal, as by a quota of sessions.
+const BACKOFF: usize = 8;
 
 /// The import of all locks, or of all records.
-struct Stage<'a> {
+pub(in crate::lockc) struct Stage<'a> {
     clerk: &'a Clerk,
     /// What messages call an item.
     noun: &'static str,
     pending: VecDeque<Item<'a>>,
     done: Vec<(Item<'a>, Outcome)>,
+    /// How many items may be in flight.
+    window: Cell<Window>,
 }
 
 pub(super) async fn import(client: &LazyClient, clerk: &Clerk, options: &ImportOptions) -> Exit {
-    let (locks, records) = match read(client, options).await {
+    let (locks, records, most) = match read(client, options).await {
         Ok(contents) => contents,
         Err(problem) => {
             complain("lockc", &format!("{problem}; nothing was changed"));
@@ -49,8 +62,13 @@ pub(super) async fn import(client: &LazyClient, clerk: &Clerk, options: &ImportO
     if records.is_empty() && locks.is_empty() {
         complain("lockc", &"warning: the file has no record");
     }
-    let mut locks = Stage::new(clerk, "lock", Item::locks(&locks, Instant::now()));
-    let mut records = Stage::new(clerk, "record", records.iter().map(Item::Record));
+    let mut locks = Stage::new(
+        clerk,
+        "lock",
+        Item::locks(&locks, Instant::now()),
+        IN_FLIGHT,
+    );
+    let mut records = Stage::of_records(clerk, &records, most);
     let mut result = locks.run().await;
     if result.is_ok() {
         result = records.run().await;
@@ -66,11 +84,11 @@ pub(super) async fn import(client: &LazyClient, clerk: &Clerk, options: &ImportO
     }
 }
 
-/// Returns what the options ask to import.
+/// Returns what the options ask to import, and how many records may be in flight.
 async fn read(
     client: &LazyClient,
     options: &ImportOptions,
-) -> Result<(SavedLocks, Vec<Saved>), String> {
+) -> Result<(SavedLocks, Vec<Saved>, usize), String> {
     let (path, text) = read_text(FileKind::RECORDS, &options.file).map_err(|it| it.to_string())?;
     let refuse = |why: &dyn Display| format!("cannot import {}: {why}", path.display());
     let mut file = SavedFile::parse(&text).map_err(|error| refuse(&error))?;
@@ -79,24 +97,34 @@ async fn read(
                    leave the option out to import its records";
         return Err(refuse(&why));
     }
-    let now = earlier_clock(client).await.into();
+    let reports = survey(&client.cluster, client.timeout, Wait::ForLeader).await;
+    let leader = leading(&reports);
+    let now = earlier_clock(leader).into();
+    let most = leader.and_then(spare_sessions).unwrap_or(0);
     let locks = file.take_locks(now);
     let records = file.into_records(now).map_err(|error| refuse(&error))?;
     if options.records_only {
-        Ok((SavedLocks::default(), records))
+        Ok((SavedLocks::default(), records, most))
     } else if options.locks || locks.is_empty() {
-        Ok((locks, records))
+        Ok((locks, records, most))
     } else {
         Err(refuse(&missing_option(&locks)))
     }
 }
 
 /// The earlier of this machine's time and the leader's. Too late a time would end records early.
-async fn earlier_clock(client: &LazyClient) -> SystemTime {
-    let reports = survey(&client.cluster, client.timeout, Wait::ForLeader).await;
-    let clock = leading(&reports).and_then(|status| status.clock);
+fn earlier_clock(leader: Option<&ServerStatus>) -> SystemTime {
+    let clock = leader.and_then(|status| status.clock);
     let own = SystemTime::now();
     clock.map_or(own, |clock| own.min(UNIX_EPOCH + clock))
+}
+
+/// How many sessions the import may take beyond the usual, as each record in flight has one. Other
+/// clients fail at once at a limit, so it takes half of the room, and nothing of a quota.
+fn spare_sessions(leader: &ServerStatus) -> Option<usize> {
+    let room = leader.limits?.clients.checked_sub(leader.usage?.clients)?;
+    let half = usize::try_from(room / 2).unwrap_or(usize::MAX);
+    (!leader.has_session_quota).then_some(half)
 }
 
 fn missing_option(locks: &SavedLocks) -> String {
@@ -140,37 +168,52 @@ fn report_failures(locks: &Stage<'_>, records: &Stage<'_>, result: Result<(), Er
 }
 
 impl<'a> Stage<'a> {
-    fn new(clerk: &'a Clerk, noun: &'static str, items: impl Iterator<Item = Item<'a>>) -> Self {
+    fn new(
+        clerk: &'a Clerk,
+        noun: &'static str,
+        items: impl Iterator<Item = Item<'a>>,
+        most: usize,
+    ) -> Self {
         Self {
             clerk,
             noun,
             pending: items.collect(),
             done: Vec::new(),
+            window: Window::new(IN_FLIGHT, most.min(CALLS_IN_FLIGHT), CALL_INTERVAL).into(),
         }
     }
 
-    async fn run(&mut self) -> Result<(), Error> {
-        let mut result = Ok(());
-        for in_flight in IN_FLIGHT {
-            result = self.run_until_error(in_flight).await;
-            if !result.as_ref().is_err_and(is_overload) {
-                break;
-            }
+    pub(in crate::lockc) fn of_records(
+        clerk: &'a Clerk,
+        records: &'a [Saved],
+        most: usize,
+    ) -> Self {
+        Self::new(clerk, "record", records.iter().map(Item::Record), most)
+    }
+
+    pub(in crate::lockc) async fn run(&mut self) -> Result<(), Error> {
+        let records = self.pending.iter().filter_map(|it| it.live_record());
+        let present = Present::list(self.clerk, &records.collect::<Vec<_>>()).await?;
+        let mut result = self.run_until_error(&present).await;
+        while result.as_ref().is_err_and(is_overload) && self.window.get().size() > 1 {
+            let size = self.window.get().size().div_ceil(BACKOFF);
+            self.window.set(Window::new(size, size, CALL_INTERVAL));
+            result = self.run_until_error(&present).await;
         }
         result
     }
 
     /// After an error it finishes the items in flight, so that it leaves no session behind.
-    async fn run_until_error(&mut self, in_flight: usize) -> Result<(), Error> {
-        let clerk = self.clerk;
+    async fn run_until_error(&mut self, present: &Present) -> Result<(), Error> {
+        let (clerk, window) = (self.clerk, &self.window);
         let mut running = FuturesUnordered::new();
         let mut result = Ok(());
         loop {
             while result.is_ok()
-                && running.len() < in_flight
+                && running.len() < window.get().size()
                 && let Some(item) = self.pending.pop_front()
             {
-                running.push(async move { (item, item.restore(clerk).await) });
+                running.push(async move { (item, item.restore(clerk, present, window).await) });
             }
             let Some((item, outcome)) = running.next().await else {
                 return result;

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use futures::FutureExt as _;
 use serde::Serialize;
 
 use super::view::is_forever;
@@ -15,6 +16,7 @@ use crate::view::table::{Column, table};
 use lockservice::clerk::{Clerk, InspectError};
 use lockservice::inspect::{EndedGrant, History, WaitGraph};
 use lockservice::internals::record::prefix_of;
+use lockservice::internals::service::{HistoryFilter, Records};
 
 /// How many grants `lockc why` shows.
 const LAST_GRANTS: usize = 5;
@@ -39,13 +41,13 @@ struct ExplanationView<'a> {
 
 impl Explanation {
     pub(in crate::lockc) async fn ask(clerk: &Clerk, name: &str) -> Result<Self, InspectError> {
-        let graph = clerk.wait_graph(name).await?;
         // The history is optional: if it cannot be fetched, the verdict on deadlocks is still
         // valid.
-        let (history, last_success) = tokio::join!(
-            clerk.last_grants(name, LAST_GRANTS),
-            last_success(clerk, name)
-        );
+        let (graph, history, last_success) = tokio::try_join!(
+            clerk.wait_graph(name),
+            clerk.last_grants(name, LAST_GRANTS).map(Ok),
+            last_success(clerk, name).map(Ok)
+        )?;
         Ok(Self {
             graph,
             history: history.ok(),
@@ -81,8 +83,16 @@ async fn last_success(clerk: &Clerk, job: &str) -> Option<Success> {
         let own = all.into_iter().filter(|it| it.is_of(job));
         own.max_by_key(Success::recency)
     };
-    match last(retained_successes(clerk, &prefix).await.ok()?) {
-        None => last(ended_successes(clerk, &prefix).await.ok()?),
+    match last(
+        retained_successes(clerk, &prefix, Records::Newest)
+            .await
+            .ok()?,
+    ) {
+        None => last(
+            ended_successes(clerk, &prefix, HistoryFilter::Jobs)
+                .await
+                .ok()?,
+        ),
         retained => retained,
     }
 }

@@ -91,7 +91,7 @@ impl Executor {
                 Ok(serde_json::to_string(&LockView::whole(&asked.await?))?)
             }
             ShellCommand::Ls(prefix) => {
-                let asked = self.client.inspect(async |clerk| clerk.list(&prefix).await);
+                let asked = self.client.read(async |clerk| clerk.list(&prefix).await);
                 Ok(serde_json::to_string(&Listing::new(&asked.await?))?)
             }
             ShellCommand::Watch(prefix) => self.watches.changes(&mut self.client, prefix).await,
@@ -99,7 +99,7 @@ impl Executor {
                 let name = name.as_str();
                 let asked = self
                     .client
-                    .inspect(async |clerk| Explanation::ask(clerk, name).await);
+                    .read(async |clerk| Explanation::ask(clerk, name).await);
                 Ok(serde_json::to_string(&asked.await?.view())?)
             }
             ShellCommand::Break(name, token, reason) => {

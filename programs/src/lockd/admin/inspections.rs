@@ -2,7 +2,7 @@
 //!
 //! One task runs the queries about locks in turn, and caches each result for a second. So any
 //! number of open pages costs no more listings than one page. Another does so for the jobs, which
-//! take the whole history, and must not delay the locks.
+//! take a search of all records, and must not delay the locks.
 //!
 //! The status has a separate task, because queries about locks can hang just when the status
 //! matters most. Only concurrent requests share a status: an operator who has just stopped one
@@ -27,7 +27,7 @@ use crate::view::status::ClusterStatus;
 use lockservice::clerk::{Refusal, ServerReport, status};
 use lockservice::inspect::LockInfo;
 use lockservice::internals::server::{Observer, SomeLocks};
-use lockservice::internals::service::Scope;
+use lockservice::internals::service::{HistoryFilter, Records, Scope, Search};
 use lockservice::transport::{Network, Servers};
 use lockservice::types::{LockName, ServerId};
 
@@ -289,12 +289,18 @@ impl Inspector {
         answer
     }
 
-    async fn list(&self, prefix: &str, most: usize) -> Result<SomeLocks, Refusal> {
-        self.ask_any(|it| it.list(prefix, most)).await
+    async fn list(&self, prefix: &str, has_records: bool) -> Result<SomeLocks, Refusal> {
+        if has_records {
+            let search = Search::new(prefix, Records::All);
+            self.ask_any(|it| it.list(search.clone(), MAX_LOCKS_SEARCHED))
+                .await
+        } else {
+            self.ask_any(|it| scan::without_records(it, prefix)).await
+        }
     }
 
     async fn history(&self, scope: Scope) -> Answer {
-        let history = self.ask_any(|it| it.history(scope.clone(), MAX_GRANTS));
+        let history = self.ask_any(|it| it.history(scope.clone(), HistoryFilter::All, MAX_GRANTS));
         history
             .await
             .map_or_else(refused, |it| answer::history(&it))
@@ -303,13 +309,7 @@ impl Inspector {
     /// Lists the locks whose names begin with `prefix`. If there are too many, lists those with the
     /// most waiters.
     async fn locks(&self, prefix: &str, has_records: bool) -> Answer {
-        let found = if has_records {
-            self.list(prefix, MAX_LOCKS_SEARCHED).await
-        } else {
-            let scan = |it| scan::without_records(it, prefix, |_| ());
-            self.ask_any(scan).await
-        };
-        match found {
+        match self.list(prefix, has_records).await {
             Ok(mut found) => {
                 if found.locks.len() > MAX_LOCKS {
                     found.locks.sort_by_key(|lock| Reverse(lock.waiters));
@@ -327,7 +327,7 @@ impl Inspector {
     }
 
     async fn deadlocks(&self) -> Result<DeadlocksView, Refusal> {
-        let list = || self.list("", MAX_LOCKS_SEARCHED);
+        let list = || self.list("", false);
         let found = Contention::search(list, |name| async move { self.show(&name).await }).await?;
         let view = |cycle: &Vec<_>| cycle.iter().map(CycleEdgeView::new).collect();
         Ok(DeadlocksView {

@@ -87,6 +87,9 @@ fn answers_and_chunks_fit_with_the_longest_names_and_values() {
     assert_eq!(released.holders().count(), 100);
     assert!(wire_bytes(shown.entries) <= MAX_SHOWN_BYTES);
 
-    let page = machine.list(&|_| true, &Cursor::default());
+    let page = machine.list(&crate::service::Search::new(
+        "",
+        crate::service::Records::All,
+    ));
     assert!(!page.locks.is_empty() && wire_bytes(page.locks) <= MAX_PAGE_BYTES);
 }

@@ -1,6 +1,14 @@
 //! Locks as inspections show them.
 
 use super::*;
+use crate::service::{Records, Search};
+
+fn search(prefix: &str, from: Cursor) -> Search {
+    Search {
+        from,
+        ..Search::new(prefix, Records::All)
+    }
+}
 
 #[test]
 fn a_listing_shows_every_lock_once_page_by_page() {
@@ -19,7 +27,7 @@ fn a_listing_shows_every_lock_once_page_by_page() {
         let mut pages = 0;
         let mut next = Some(Cursor::default());
         while let Some(from) = next {
-            let page = machine.list(&|name| name.as_str().starts_with(prefix), &from);
+            let page = machine.list(&search(prefix, from));
             let bytes = postcard::to_vec(&page).expect("it encodes");
             assert!(bytes.len() <= crate::config::MAX_PAYLOAD_BYTES);
             names.extend(page.locks.into_iter().map(|lock| lock.name));
@@ -56,7 +64,7 @@ fn a_step_of_a_listing_looks_at_few_of_many_locks() {
         let command = plain.next(Verb::Lock, &lock.to_string());
         machine.apply(&command, ServerId::A);
     }
-    let page = machine.list(&|_| false, &Cursor::default());
+    let page = machine.list(&Search::new("none", Records::All));
     let next = page.next.expect("it has not seen all");
     assert_eq!(next.shard, 2, "of 4");
 }
@@ -108,7 +116,7 @@ fn a_listing_of_queue_entries_and_long_names_fits_and_makes_progress() {
     let mut listed = 0;
     let mut next = Some(Cursor::default());
     while let Some(from) = next {
-        let page = machine.list(&|_| true, &from);
+        let page = machine.list(&search("", from.clone()));
         let bytes = postcard::to_vec(&page).expect("it encodes").len();
         assert!(bytes <= crate::config::MAX_PAYLOAD_BYTES, "{bytes}");
         assert_ne!(page.next, Some(from), "it gets on");

@@ -3,14 +3,17 @@
 //! Only a *retained* holder counts as present. An import that was killed may still have a grant
 //! that ends with its lease, and the next import must not rely on that one.
 
+use std::cell::Cell;
 use std::fmt;
 use std::time::{Duration, Instant};
 
+use super::present::Present;
 use crate::records::Success;
 use crate::saved::{Saved, SavedLocks};
 use lockservice::clerk::{Clerk, Error};
 use lockservice::inspect::QueueEntryInfo;
 use lockservice::internals::restore::SavedHolder;
+use lockservice::internals::service::Window;
 use lockservice::types::{LockName, Retention};
 
 /// By how much two imports of one file may differ about the end of a retention, as both round its
@@ -78,7 +81,18 @@ impl<'a> Item<'a> {
         }
     }
 
-    pub(super) async fn restore(self, clerk: &Clerk) -> Result<Outcome, Error> {
+    /// Its name, if it is a record that has not expired.
+    pub(super) fn live_record(self) -> Option<&'a LockName> {
+        matches!(self, Self::Record(saved) if saved.lifetime.is_some()).then(|| self.name())
+    }
+
+    /// A record tells `window` how long the servers take to answer.
+    pub(super) async fn restore(
+        self,
+        clerk: &Clerk,
+        present: &Present,
+        window: &Cell<Window>,
+    ) -> Result<Outcome, Error> {
         match self {
             Self::Unowned(name) => restore_unowned(clerk, name).await,
             Self::Retained {
@@ -86,7 +100,7 @@ impl<'a> Item<'a> {
                 holders,
                 read_at,
             } => restore_retained(clerk, name, holders, read_at).await,
-            Self::Record(saved) => restore_record(clerk, saved).await,
+            Self::Record(saved) => restore_record(clerk, saved, present, window).await,
         }
     }
 }
@@ -153,15 +167,29 @@ fn stands_for(entry: &QueueEntryInfo, saved: &SavedHolder, left: Retention) -> b
         && entry.value == saved.attributes.value
 }
 
-async fn restore_record(clerk: &Clerk, saved: &Saved) -> Result<Outcome, Error> {
+async fn restore_record(
+    clerk: &Clerk,
+    saved: &Saved,
+    present: &Present,
+    window: &Cell<Window>,
+) -> Result<Outcome, Error> {
     let Saved { success, lifetime } = saved;
     let Some(lifetime) = *lifetime else {
         return Ok(Outcome::Expired);
     };
     // A restored backup may have the record of an earlier success for the same key.
-    let lock = clerk.show(&success.record).await?;
-    if Success::retained(&lock).any(|it| it.at >= success.at) {
+    if present.last_success(&success.record) >= Some(success.at) {
         return Ok(Outcome::Present);
+    }
+    // Another import, or the job itself, may have added the record since the listing.
+    let (sent, asked) = (window.get().size(), tokio::time::Instant::now());
+    let is_held = clerk.is_name_held(&success.record).await?;
+    window.update(|it| it.after(sent, asked.elapsed()));
+    if is_held {
+        let lock = clerk.show(&success.record).await?;
+        if Success::retained(&lock).any(|it| it.at >= success.at) {
+            return Ok(Outcome::Present);
+        }
     }
     let restored = clerk.restore_record(&success.record, lifetime, success.import_name());
     Ok(if restored.await? {

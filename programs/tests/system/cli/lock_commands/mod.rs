@@ -3,6 +3,7 @@
 
 mod elect;
 mod inspect;
+mod many_records;
 mod observe;
 mod one_address;
 mod shell;

@@ -78,6 +78,7 @@ pub(super) fn deliver_answer(
             | Answer::History(_)
             | Answer::Lock(_)
             | Answer::Page(_)
+            | Answer::Found(_)
             | Answer::Updates(_),
         )
         | Err(Refusal::NotReady) => {}
