@@ -67,21 +67,15 @@ async fn ask_servers(client: &LazyClient, clerk: &Clerk) -> Result<Listing, Fail
     listing.ok_or(Failure::NotSeen(client.timeout))
 }
 
-async fn check_sees_all(clerk: &Clerk, prefix: &str) -> Result<(), Failure> {
-    if sees_all(clerk, prefix).await? {
-        return Ok(());
-    }
-    Err(Failure::PartialView(format!("{prefix}*")))
-}
-
 /// Looks at the name `PREFIX*`. No rule of a policy has a `*` before its end, so only one that
 /// includes every name with the prefix allows that.
-async fn sees_all(clerk: &Clerk, prefix: &str) -> Result<bool, Error> {
-    let Err(error) = clerk.show(format!("{prefix}*")).await.map_err(Error::from) else {
-        return Ok(true);
+async fn check_sees_all(clerk: &Clerk, prefix: &str) -> Result<(), Failure> {
+    let pattern = format!("{prefix}*");
+    let Err(error) = clerk.show(&pattern).await.map_err(Error::from) else {
+        return Ok(());
     };
-    match error.unavailable() {
-        Some(Unavailable::Denied(Denial::Lacks(_))) => Ok(false),
-        _ => Err(error),
-    }
+    Err(match error.unavailable() {
+        Some(Unavailable::Denied(Denial::Lacks(_))) => Failure::PartialView(pattern),
+        _ => Failure::Clerk(error),
+    })
 }

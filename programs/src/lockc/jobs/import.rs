@@ -205,7 +205,8 @@ impl<'a> Stage<'a> {
 
     /// After an error it finishes the items in flight, so that it leaves no session behind.
     async fn run_until_error(&mut self, present: &Present) -> Result<(), Error> {
-        let (clerk, window) = (self.clerk, &self.window);
+        let clerk = self.clerk;
+        let window = &self.window;
         let mut running = FuturesUnordered::new();
         let mut result = Ok(());
         loop {

@@ -83,18 +83,12 @@ async fn last_success(clerk: &Clerk, job: &str) -> Option<Success> {
         let own = all.into_iter().filter(|it| it.is_of(job));
         own.max_by_key(Success::recency)
     };
-    match last(
-        retained_successes(clerk, &prefix, Records::Newest)
-            .await
-            .ok()?,
-    ) {
-        None => last(
-            ended_successes(clerk, &prefix, HistoryFilter::Jobs)
-                .await
-                .ok()?,
-        ),
-        retained => retained,
+    let retained = retained_successes(clerk, &prefix, Records::Newest).await;
+    if let Some(success) = last(retained.ok()?) {
+        return Some(success);
     }
+    let ended = ended_successes(clerk, &prefix, HistoryFilter::Jobs).await;
+    last(ended.ok()?)
 }
 
 fn success_text(success: &Success, now: SystemTime) -> String {

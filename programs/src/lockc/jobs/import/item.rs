@@ -182,9 +182,10 @@ async fn restore_record(
         return Ok(Outcome::Present);
     }
     // Another import, or the job itself, may have added the record since the listing.
-    let (sent, asked) = (window.get().size(), tokio::time::Instant::now());
+    let in_flight = window.get().size();
+    let asked = tokio::time::Instant::now();
     let is_held = clerk.is_name_held(&success.record).await?;
-    window.update(|it| it.after(sent, asked.elapsed()));
+    window.update(|it| it.after(in_flight, asked.elapsed()));
     if is_held {
         let lock = clerk.show(&success.record).await?;
         if Success::retained(&lock).any(|it| it.at >= success.at) {
