@@ -59,7 +59,14 @@ fn run(bytes: u64, grants_in_step: u64) -> (Duration, Vec<u64>) {
         };
         machine.apply(&acquire, ServerId::A);
         let acquired = first.seq;
-        machine.apply(&Command::Release { id, acquired }, ServerId::A);
+        machine.apply(
+            &Command::Release {
+                id,
+                acquired,
+                note: None,
+            },
+            ServerId::A,
+        );
         if (grant + 1) % grants_in_step == 0 {
             resident.extend(resident_kibibytes());
         }

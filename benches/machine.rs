@@ -84,8 +84,14 @@ impl Bench {
 
     fn release(&mut self, acquired: Seq) -> Outcome {
         let id = self.id();
-        self.machine
-            .apply(&Command::Release { id, acquired }, ServerId::A)
+        self.machine.apply(
+            &Command::Release {
+                id,
+                acquired,
+                note: None,
+            },
+            ServerId::A,
+        )
     }
 
     fn call(&mut self, verb: Verb, name: &LockName) -> Outcome {

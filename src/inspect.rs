@@ -17,5 +17,6 @@ pub use self::waits::{Wait, WaitGraph, deadlocks};
 #[doc(inline)]
 pub use crate::service::{
     history::{EndedGrant, GrantEnd, History},
+    outcome::RunOutcome,
     owned::{LockInfo, LockMode, QueueEntryInfo},
 };

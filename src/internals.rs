@@ -54,7 +54,8 @@ pub mod poison {
 
 pub mod record {
     pub use crate::service::record::{
-        KeyOrPeriod, Record, import_name, parse_import_name, prefix_of, prefixes_of, split,
+        KeyOrPeriod, Record, import_name, parse_import_name, possible_jobs, prefix_of, prefixes_of,
+        split,
     };
 }
 
@@ -93,10 +94,13 @@ pub mod service {
     pub use crate::service::call::Verb;
     pub use crate::service::detailed::HasAttributes;
     pub use crate::service::dispatch::{Dispatch, RequestHandler};
-    pub use crate::service::history::{HistoryFilter, HistoryPage, HistoryRequest};
+    pub use crate::service::history::{GrantKind, HistoryFilter, HistoryPage, HistoryRequest};
     pub use crate::service::kind::Kind;
     pub use crate::service::listing::{Records, Search, sort_locks};
+    pub use crate::service::outcome::{RunNote, RunNotes};
+    pub use crate::service::pause::Pause;
     pub use crate::service::request::EntryChange;
+    pub use crate::service::versions::RUNS_VERSION;
     pub use crate::service::watch::{
         EntryState, Position, ScanCursor, Scope, Update, Updates, WatchCursor, WatchRequest,
     };

@@ -38,6 +38,7 @@ mod session;
 mod session_index;
 mod shards;
 mod snapshot;
+mod tagged_notes;
 #[cfg(test)]
 mod tests;
 mod tokens;
@@ -73,6 +74,7 @@ pub(crate) use saved::Countdowns;
 pub use saved::{HolderConflict, SavedContents, SavedHolder, SavedState, saved_time_left};
 pub use session::{DuplicateLookup, SessionInfo};
 pub use snapshot::{Chunk, Snapshot, SnapshotError, SnapshotReceiver};
+pub use tagged_notes::TaggedNotes;
 pub(crate) use tokens::CLOCK_TOKENS_VERSION;
 
 /// The lock table and the client table, at one point in the order of commands.
@@ -229,7 +231,7 @@ impl Machine {
                 acquired,
                 value,
             } => self.set_value(id, *acquired, value, step),
-            Command::Release { id, acquired } => self.release(id, *acquired, step),
+            Command::Release { id, acquired, note } => self.release(id, *acquired, *note, step),
             Command::Retain {
                 id,
                 acquired,
@@ -241,13 +243,17 @@ impl Machine {
                 token,
                 note,
             } => self.break_lock(id, name, *token, note.as_ref(), step),
-            Command::CloseSession { client, session } => {
+            Command::CloseSession {
+                client,
+                session,
+                notes,
+            } => {
                 let is_own = |info: SessionInfo| info.client.is_same(*client);
-                self.close(*session, is_own, GrantEnd::Released, step)
+                self.close(*session, is_own, GrantEnd::Released, notes.as_deref(), step)
             }
             Command::Expire { session, seen } => {
                 let is_silent = |info: SessionInfo| info.next_seq == *seen;
-                self.close(*session, is_silent, GrantEnd::Expired, step)
+                self.close(*session, is_silent, GrantEnd::Expired, None, step)
             }
             Command::Elapse { token, left } => self.elapse(*token, *left, step),
             Command::Clock { time } if !self.tokens_follow_clock() => {
@@ -418,7 +424,7 @@ impl Machine {
     }
 
     /// The time that a retained lock had left when that was last replicated, and its lifetime if it
-    /// is the record of a job's success.
+    /// is the record of a job's success, or a pause without an end.
     pub(crate) fn time_left(&self, token: Token) -> Option<(Duration, Option<Lifetime>)> {
         let lock = self.retained.get(token)?;
         let entry = self.locks.entry_at(&lock.name, lock.ordinal)?;

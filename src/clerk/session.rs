@@ -120,8 +120,9 @@ impl LeasedSession {
 
     /// Closes the session at the `servers`, which releases all that it has.
     async fn close(&self, servers: &Arc<ServerList>, limit: TimeLimit) -> Result<(), AskError> {
+        let notes = self.acquisitions.run_notes();
         servers
-            .close_session(self.client, self.opened.id, limit)
+            .close_session(self.client, self.opened.id, notes, limit)
             .await
     }
 
@@ -142,7 +143,8 @@ impl LeasedSession {
         servers: &Arc<ServerList>,
         acquired: Seq,
     ) -> impl Future<Output = Result<bool, ReleaseError>> {
-        self.change(servers, move |id| Request::Release { id, acquired })
+        let note = self.acquisitions.run_note(acquired);
+        self.change(servers, move |id| Request::release(id, acquired, note))
     }
 
     /// Whether a call would be sent at once. Any other call is [driven](super::call::driven) as a

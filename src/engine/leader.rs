@@ -220,7 +220,7 @@ impl<T> Leader<T> {
                     return Err(Refusal::Interrupted);
                 }
             }
-            Command::Release { id, acquired } => {
+            Command::Release { id, acquired, .. } => {
                 self.adjust_lease(now, machine, id);
                 // The session may count as a waiter from here on: it may have released its last
                 // lock, or this release may be the fence that follows its first acquire.

@@ -81,3 +81,13 @@ pub fn unowned(name: &str, queue: &[u64]) -> LockInfo {
 pub fn free(name: &str) -> LockInfo {
     lock(name, &[], &[])
 }
+
+/// A complete history of these grants.
+#[must_use]
+pub const fn history(grants: Vec<super::EndedGrant>) -> super::History {
+    super::History {
+        grants,
+        complete_since: UnixTime(0),
+        is_truncated: false,
+    }
+}

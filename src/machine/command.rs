@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::{BreakNote, CLOCK_TOKENS_VERSION, footprint};
 use crate::config::MAX_BATCH_COMMANDS;
 use crate::service::{
-    AcquireAttributes, AcquireOptions, Acquired, CallId, Refusal, SessionTerms, Verb,
+    AcquireAttributes, AcquireOptions, Acquired, CallId, Refusal, RunNote, RunNotes, SessionTerms,
+    Verb,
 };
 use crate::types::{
     ClientId, LockName, LockValue, OpNumber, Retention, Seq, SessionId, Token, UnixTime,
@@ -49,6 +50,9 @@ pub enum Command {
         id: CallId,
         /// The call that acquired.
         acquired: Seq,
+        /// How the run ended. [`TaggedNotes`](super::TaggedNotes) carry it separately.
+        #[serde(skip)]
+        note: Option<RunNote>,
     },
     /// Takes a lock from the session that holds it by this token.
     Break {
@@ -68,6 +72,9 @@ pub enum Command {
         client: ClientId,
         /// The session to close.
         session: SessionId,
+        /// How its runs ended. [`TaggedNotes`](super::TaggedNotes) carry them separately.
+        #[serde(skip)]
+        notes: Option<Arc<RunNotes>>,
     },
     /// Closes a session that has expired. Has no effect if the session has executed a call since
     /// the primary issued this.
@@ -197,10 +204,13 @@ impl Command {
                 let text = terms.as_ref().map_or(0, |terms| terms.text_bytes());
                 ENTRY + text as u64 * 2
             }
+            Self::CloseSession { notes, .. } => {
+                // In a tree that is half full, a note takes less than four times its encoded size.
+                ENTRY + notes.as_deref().map_or(0, RunNotes::max_encoded_bytes) as u64 * 4
+            }
             Self::Retain { .. }
             | Self::Elapse { .. }
             | Self::Release { .. }
-            | Self::CloseSession { .. }
             | Self::Expire { .. }
             | Self::Clock { .. }
             | Self::Tick { .. }
@@ -245,9 +255,11 @@ impl Command {
             Self::OpenSession { terms, .. } => {
                 NUMBERS + terms.as_ref().map_or(0, |terms| terms.text_bytes())
             }
+            Self::CloseSession { notes, .. } => {
+                NUMBERS + notes.as_deref().map_or(0, RunNotes::max_encoded_bytes)
+            }
             Self::Release { .. }
             | Self::Retain { .. }
-            | Self::CloseSession { .. }
             | Self::Expire { .. }
             | Self::Elapse { .. }
             | Self::Clock { .. }

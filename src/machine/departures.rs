@@ -39,7 +39,7 @@ impl Departures {
     /// Adds what `command` may remove.
     pub(crate) fn note(&mut self, command: &Command) {
         self.0.insert(match command {
-            Command::Release { id, acquired } => Departure::Entry(id.session, *acquired),
+            Command::Release { id, acquired, .. } => Departure::Entry(id.session, *acquired),
             Command::CloseSession { session, .. } | Command::Expire { session, .. } => {
                 Departure::Session(*session)
             }

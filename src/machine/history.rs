@@ -30,15 +30,15 @@ use std::time::Duration;
 
 use self::census::{Census, Frequency, Keys};
 use self::horizon::Horizons;
-use self::jobs::JobRows;
+use self::jobs::{Concern, JobRows};
 use self::queue::Queue;
 use super::owned::Owner;
 use super::queue_entry::{AcquireRequest, Grant, Ordinal};
 use super::{BreakNote, Machine, footprint};
 use crate::config::MAX_SHOWN_BYTES;
 use crate::service::{
-    EndedGrant, GrantEnd, HistoryFilter, HistoryPage, HistoryRequest, LockMode, Position, Scope,
-    SessionTerms,
+    EndedGrant, GrantEnd, GrantKind, HistoryFilter, HistoryPage, HistoryRequest, LockMode, Pause,
+    Position, RunNote, Scope, SessionTerms,
 };
 use crate::types::{ClientPrefix, LockName, OpNumber, SessionId, Token, UnixTime};
 
@@ -97,11 +97,34 @@ impl Eq for LocalHistory {}
 pub(super) struct Ending<'a> {
     pub(super) end: GrantEnd,
     pub(super) note: Option<&'a Arc<BreakNote>>,
+    pub(super) run: Option<RunNote>,
+    pub(super) pause: Option<Pause<'a>>,
+}
+
+impl Ending<'_> {
+    const fn kind(&self) -> GrantKind {
+        match (self.pause, self.run) {
+            (Some(_), _) => GrantKind::Pause,
+            (None, Some(run)) => GrantKind::Run(run),
+            (None, None) => GrantKind::Plain,
+        }
+    }
+
+    /// The note of a break. A pause that nobody has ended shows its own reason instead.
+    fn reason(&self) -> Option<Arc<BreakNote>> {
+        let of_pause = || Some(BreakNote::new(self.pause?.reason, None).into());
+        self.note.cloned().or_else(of_pause)
+    }
 }
 
 impl From<GrantEnd> for Ending<'_> {
     fn from(end: GrantEnd) -> Self {
-        Self { end, note: None }
+        Self {
+            end,
+            note: None,
+            run: None,
+            pause: None,
+        }
     }
 }
 
@@ -139,6 +162,7 @@ struct Row {
     waited_seconds: Option<u32>,
     contended: bool,
     end: GrantEnd,
+    kind: GrantKind,
     note: Option<Arc<BreakNote>>,
     keys: Keys,
     /// The bytes of the row's texts, counted in full even if other rows share them.
@@ -211,14 +235,15 @@ impl Machine {
         name: &LockName,
         (ordinal, request, grant): (Ordinal, AcquireRequest, Grant),
         owner: impl FnOnce(&Self) -> Option<Owner>,
-        Ending { end, note }: Ending<'_>,
+        ending: Ending<'_>,
     ) {
         let owner = self.history.0.as_ref().and_then(|_| owner(self));
         let (Some(grants), Some(Owner { client, terms })) = (&mut self.history.0, owner) else {
             return;
         };
+        let note = ending.reason();
         let texts = terms.as_deref().map_or(0, footprint::of_terms)
-            + note.map_or(0, |note| footprint::of_note(note));
+            + note.as_deref().map_or(0, footprint::of_note);
         let row = Row {
             position: grants.next_position(self.op),
             client: client.prefix(),
@@ -230,8 +255,9 @@ impl Machine {
             until: self.clock,
             waited_seconds: grants.take_wait(ordinal, grant.since),
             contended: grant.contended.is_some(),
-            end,
-            note: note.cloned(),
+            end: ending.end,
+            kind: ending.kind(),
+            note,
             keys: Keys::of(name),
             text_bytes: u32::try_from(texts).unwrap_or(u32::MAX),
         };
@@ -361,7 +387,7 @@ impl Grants {
         for (visited, (row, name)) in (1..).zip(self.newest_first(request.before)) {
             // Comparing the prefix first avoids allocating a `LockName` for most rows.
             if name.starts_with(scope.prefix().as_bytes())
-                && (jobs.is_none() || row.end == GrantEnd::RetentionEnded)
+                && (jobs.is_none() || Concern::of(row).is_some())
                 && let Some(name) = LockName::new(String::from_utf8_lossy(&name))
                     .ok()
                     .filter(|name| scope.includes(name))
@@ -410,7 +436,7 @@ impl Row {
     fn grant(&self, name: LockName) -> EndedGrant {
         let terms = self.terms.as_deref();
         let note = self.note.as_deref();
-        EndedGrant {
+        let grant = EndedGrant {
             name,
             client: self.client,
             session: self.session,
@@ -425,6 +451,10 @@ impl Row {
             end: self.end,
             reason: note.map(|note| note.reason.clone()),
             broken_by: note.and_then(|note| note.address.clone()),
-        }
+            outcome: None,
+            is_job: false,
+            is_pause: false,
+        };
+        grant.with_kind(self.kind)
     }
 }

@@ -17,8 +17,8 @@ use super::session_index::EntryRef;
 use super::{BreakNote, DuplicateLookup, Machine, Step};
 use crate::service::{
     AcquireAttributes, AcquireOptions, Acquired, CallId, Change, FoundEntry, GrantEnd, Holding,
-    HoldingState, Holdings, LockMode, Notifications, Refusal, Resource, Revision, SessionEntry,
-    Verb,
+    HoldingState, Holdings, LockMode, Notifications, Pause, Refusal, Resource, Revision, RunNote,
+    RunNotes, SessionEntry, Verb,
 };
 use crate::types::{
     ClientId, LockName, LockValue, OpNumber, Retention, Seq, ServerId, SessionId, Token,
@@ -85,7 +85,13 @@ impl Machine {
         }
     }
 
-    pub(super) fn release(&mut self, id: &CallId, acquired: Seq, step: &mut Step<'_>) -> Outcome {
+    pub(super) fn release(
+        &mut self,
+        id: &CallId,
+        acquired: Seq,
+        run: Option<RunNote>,
+        step: &mut Step<'_>,
+    ) -> Outcome {
         if let Some(known) = self.known(id) {
             return known;
         }
@@ -93,7 +99,11 @@ impl Machine {
         self.clients.forget_broken(id.session, acquired);
         if let Some(entry) = self.sessions.remove(id.session, acquired) {
             let owner = |machine: &Self| machine.owner(id.client, id.session);
-            let left = self.leave(&entry, owner, GrantEnd::Released, step);
+            let ending = Ending {
+                run,
+                ..GrantEnd::Released.into()
+            };
+            let left = self.leave(&entry, owner, ending, step);
             was_held = left.was_held;
             if left.is_awaited {
                 self.grant_and_notify(&entry.name, step);
@@ -234,8 +244,11 @@ impl Machine {
             let open =
                 |machine: &Self| Some(machine.owner(machine.session(session)?.client, session));
             let owner = |machine: &Self| left_by.or_else(|| open(machine));
-            let end = GrantEnd::Broken;
-            self.remove_entry(name, ordinal, owner, Ending { end, note }, step);
+            let ending = Ending {
+                note,
+                ..GrantEnd::Broken.into()
+            };
+            self.remove_entry(name, ordinal, owner, ending, step);
             self.grant_and_notify(name, step);
         }
         let was_held = holder.is_some();
@@ -248,7 +261,7 @@ impl Machine {
         &mut self,
         entry: &EntryRef,
         owner: impl Fn(&Self) -> Owner,
-        end: GrantEnd,
+        ending: Ending<'_>,
         step: &mut Step<'_>,
     ) -> Left {
         let EntryRef { name, ordinal, .. } = entry;
@@ -264,7 +277,7 @@ impl Machine {
                 is_awaited: lock.waiters() > 0,
             };
         }
-        self.remove_entry(name, *ordinal, |it| Some(owner(it)), end.into(), step)
+        self.remove_entry(name, *ordinal, |it| Some(owner(it)), ending, step)
     }
 
     /// Removes a queue entry with its value.
@@ -279,7 +292,9 @@ impl Machine {
         let Some(Removed { entry, is_awaited }) = self.locks.remove(name, ordinal) else {
             return Left::default();
         };
-        self.values.set(&entry.request, None);
+        let value = self.values.remove(&entry.request);
+        let pause = value.as_ref().and_then(Pause::parse);
+        let ending = Ending { pause, ..ending };
         (step.touch)(name, entry.touched(ordinal));
         match entry.grant {
             Some(grant) => self.record_end(name, (ordinal, entry.request, grant), owner, ending),
@@ -303,6 +318,7 @@ impl Machine {
         session: SessionId,
         condition: impl FnOnce(SessionInfo) -> bool,
         end: GrantEnd,
+        notes: Option<&RunNotes>,
         step: &mut Step<'_>,
     ) -> Outcome {
         let Some(SessionInfo { client, .. }) = self.session(session) else {
@@ -314,8 +330,13 @@ impl Machine {
             let entries = self.sessions.close(session);
             self.locks.keep_room(entries.len());
             let mut awaited = Vec::new();
-            for entry in entries {
-                if self.leave(&entry, |_| owner.clone(), end, step).is_awaited {
+            for (acquired, entry) in entries {
+                let run = notes.and_then(|it| it.of(acquired));
+                let ending = Ending { run, ..end.into() };
+                if self
+                    .leave(&entry, |_| owner.clone(), ending, step)
+                    .is_awaited
+                {
                     awaited.push(entry.name);
                 }
             }

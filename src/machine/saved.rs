@@ -266,7 +266,14 @@ impl SavedState {
         let sessions: Vec<_> = machine.sessions().collect();
         for (session, info) in sessions {
             let client = info.client;
-            machine.apply(&Command::CloseSession { client, session }, ISSUER);
+            machine.apply(
+                &Command::CloseSession {
+                    client,
+                    session,
+                    notes: None,
+                },
+                ISSUER,
+            );
         }
         for name in pauses {
             machine.pause(name);

@@ -119,9 +119,9 @@ impl SessionIndex {
     pub(super) fn close(
         &mut self,
         session: SessionId,
-    ) -> impl ExactSizeIterator<Item = EntryRef> + use<> {
+    ) -> impl ExactSizeIterator<Item = (Seq, EntryRef)> + use<> {
         let entry = self.table.remove(at(session), &session);
-        entry.unwrap_or_default().entries.into_values()
+        entry.unwrap_or_default().entries.into_iter()
     }
 
     /// The queue entries of a session from the call `from` on, in the order of their calls.

@@ -135,7 +135,11 @@ fn a_late_copy_of_a_call_is_refused_after_its_session_is_closed() {
     let lock = alice.next(Verb::Lock, "job");
     machine.apply(&lock, ServerId::A);
     machine.apply(&alice.next(Verb::Unlock, "job"), ServerId::A);
-    let close = |client| Command::CloseSession { client, session };
+    let close = |client| Command::CloseSession {
+        client,
+        session,
+        notes: None,
+    };
 
     assert_eq!(
         machine.apply(&close(BOB), ServerId::A),
@@ -271,7 +275,11 @@ fn a_session_with_the_highest_number_is_copied_and_closed_like_any_other() {
     );
     assert_eq!(snapshot::tests::received(machine.snapshot()), machine);
     let client = ALICE;
-    let close = Command::CloseSession { client, session };
+    let close = Command::CloseSession {
+        client,
+        session,
+        notes: None,
+    };
     assert_eq!(machine.apply(&close, ServerId::A), Outcome::Dropped(true));
 }
 

@@ -42,15 +42,22 @@ impl Values {
         }
     }
 
+    /// Removes the value of an entry, and returns it.
+    pub(super) fn remove(&mut self, request: &AcquireRequest) -> Option<LockValue> {
+        if self.table.len() == 0 {
+            return None;
+        }
+        let key = (request.session, request.seq);
+        let old = self.table.remove(slot(request), &key)?;
+        self.bytes -= footprint::of_value(&old);
+        self.sum.remove(digest::of_value(request, &old));
+        Some(old)
+    }
+
     /// Replaces or removes the value of an entry.
     pub(super) fn set(&mut self, request: &AcquireRequest, value: Option<LockValue>) {
         let key = (request.session, request.seq);
-        if self.table.len() > 0
-            && let Some(old) = self.table.remove(slot(request), &key)
-        {
-            self.bytes -= footprint::of_value(&old);
-            self.sum.remove(digest::of_value(request, &old));
-        }
+        self.remove(request);
         if let Some(new) = value {
             self.bytes += footprint::of_value(&new);
             self.sum.add(digest::of_value(request, &new));

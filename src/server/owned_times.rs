@@ -59,7 +59,9 @@ impl OwnedRequest {
             Request::Acquire { id, .. } | Request::AcquireWith { id, .. } => {
                 (id.session, Kind::Acquire(id.seq))
             }
-            Request::Release { id, acquired } => (id.session, Kind::Release(*acquired)),
+            Request::Release { id, acquired } | Request::NotedRelease { id, acquired, .. } => {
+                (id.session, Kind::Release(*acquired))
+            }
             Request::Withdraw { id, acquired } => (id.session, Kind::Withdraw(*acquired)),
             Request::Poll { session, .. } | Request::LongPoll { session, .. } => {
                 (*session, Kind::Poll)
@@ -78,7 +80,8 @@ impl OwnedRequest {
             | Request::History(_)
             | Request::Holdings { .. }
             | Request::IsHeld { .. }
-            | Request::JobHistory(_)
+            | Request::NotedClose { .. }
+            | Request::NotedHistory(..)
             | Request::KeepAlive { .. }
             | Request::List { .. }
             | Request::Search(_)

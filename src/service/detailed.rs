@@ -99,6 +99,7 @@ macro_rules! without_attributes {
             | Answer::Grants(_)
             | Answer::Name(_)
             | Answer::History(_)
+            | Answer::NotedHistory(..)
     };
 }
 

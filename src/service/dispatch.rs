@@ -351,13 +351,13 @@ impl LockServiceResponse {
 
 /// Implements the conversion of an [`Answer`] to what a method returns.
 macro_rules! returned {
-    ($($returned:ty: $answer:pat => $value:expr,)*) => {$(
+    ($($returned:ty: $($answer:pat => $value:expr);+,)*) => {$(
         impl TryFrom<Answer> for $returned {
             type Error = Refusal;
 
             fn try_from(answer: Answer) -> Result<Self, Refusal> {
                 match answer {
-                    $answer => Ok($value),
+                    $($answer => Ok($value),)+
                     _ => Err(Refusal::Internal),
                 }
             }
@@ -376,7 +376,8 @@ returned! {
     Box<InView<FoundEntry>>: Answer::Entry(entry) => entry,
     Box<super::Updates>: Answer::Updates(updates) => updates,
     Option<LockName>: Answer::Name(name) => name,
-    Box<super::HistoryPage>: Answer::History(page) => page,
+    Box<super::HistoryPage>: Answer::History(page) => page;
+        Answer::NotedHistory(page, kinds) => page.with_kinds(kinds).into(),
     Option<Box<Holdings>>: Answer::Grants(page) => page,
     (): Answer::Done => (),
 }

@@ -3,11 +3,11 @@
 use std::fmt;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 #[cfg(feature = "server")]
 use super::{Answer, Refusal};
-use super::{LockMode, Position, Request, Scope};
+use super::{LockMode, Position, Request, RunNote, RunOutcome, Scope};
 use crate::types::{
     ClientAddress, ClientPrefix, LockName, SessionId, SessionName, Token, UnixTime,
 };
@@ -28,7 +28,10 @@ pub struct History {
 }
 
 /// A grant of an owned lock that has ended. Times are whole seconds, by the leader's wall clock.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+///
+/// Serde's binary formats omit `outcome`, `is_job` and `is_pause`, because the format on the wire
+/// is frozen. Human-readable formats, such as JSON, have all fields.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct EndedGrant {
     /// The name of the lock.
@@ -55,10 +58,30 @@ pub struct EndedGrant {
     pub contended: bool,
     /// How the grant ended.
     pub end: GrantEnd,
-    /// The reason for a break: its first 1,024 bytes. `None` if the log has no note of it.
+    /// The reason for a break: its first 1,024 bytes. `None` if the log has no note of it. A pause
+    /// that has ended by its time has its own reason here.
     pub reason: Option<String>,
     /// The address of the client that broke the lock.
     pub broken_by: Option<ClientAddress>,
+    /// How the run under the lock ended, if its holder has reported that with the release. Jobs and
+    /// `lockc run` do so.
+    pub outcome: Option<RunOutcome>,
+    /// Whether `outcome` is that of a job which runs once for a key or period.
+    pub is_job: bool,
+    /// Whether it was a pause, by `lockc jobs pause`.
+    pub is_pause: bool,
+}
+
+/// What is known of a grant beyond the frozen format of [`EndedGrant`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum GrantKind {
+    /// Nothing.
+    #[default]
+    Plain,
+    /// Its holder has reported a run.
+    Run(RunNote),
+    /// It was a pause.
+    Pause,
 }
 
 impl EndedGrant {
@@ -66,6 +89,89 @@ impl EndedGrant {
     #[must_use]
     pub const fn held(&self) -> Duration {
         Duration::from_secs(self.until.0.saturating_sub(self.since.0))
+    }
+
+    /// Whether this is a run that was lost, if its lock is a job's: its holder was gone or was
+    /// broken, and so reported nothing.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn may_be_lost_run(&self) -> bool {
+        self.end.is_loss() && !self.is_pause
+    }
+
+    pub(crate) const fn with_kind(mut self, kind: GrantKind) -> Self {
+        match kind {
+            GrantKind::Plain => {}
+            GrantKind::Run(note) => {
+                self.outcome = Some(note.outcome);
+                self.is_job = note.is_job;
+            }
+            GrantKind::Pause => self.is_pause = true,
+        }
+        self
+    }
+
+    #[cfg(feature = "server")]
+    const fn kind(&self) -> GrantKind {
+        let is_job = self.is_job;
+        match self.outcome {
+            Some(outcome) => GrantKind::Run(RunNote { outcome, is_job }),
+            None if self.is_pause => GrantKind::Pause,
+            None => GrantKind::Plain,
+        }
+    }
+}
+
+/// Defines a format of [`EndedGrant`], with these serde attributes on its newer fields.
+macro_rules! grant_format {
+    ($name:ident $(, $newer:meta)?) => {
+        #[derive(Serialize, Deserialize)]
+        #[serde(remote = "EndedGrant", rename = "EndedGrant")]
+        struct $name {
+            name: LockName,
+            client: ClientPrefix,
+            session: SessionId,
+            session_name: Option<SessionName>,
+            address: Option<ClientAddress>,
+            mode: LockMode,
+            token: Token,
+            since: UnixTime,
+            until: UnixTime,
+            waited: Option<Duration>,
+            contended: bool,
+            end: GrantEnd,
+            reason: Option<String>,
+            broken_by: Option<ClientAddress>,
+            #[serde(default $(, $newer)?)]
+            outcome: Option<RunOutcome>,
+            #[serde(default $(, $newer)?)]
+            is_job: bool,
+            #[serde(default $(, $newer)?)]
+            is_pause: bool,
+        }
+    };
+}
+
+grant_format!(Text);
+grant_format!(Binary, skip);
+
+impl Serialize for EndedGrant {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if serializer.is_human_readable() {
+            Text::serialize(self, serializer)
+        } else {
+            Binary::serialize(self, serializer)
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for EndedGrant {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        if deserializer.is_human_readable() {
+            Text::deserialize(deserializer)
+        } else {
+            Binary::deserialize(deserializer)
+        }
     }
 }
 
@@ -85,6 +191,11 @@ pub enum GrantEnd {
 }
 
 impl GrantEnd {
+    /// Whether the holder had no say in it.
+    pub(crate) const fn is_loss(self) -> bool {
+        matches!(self, Self::Expired | Self::Broken)
+    }
+
     /// Its name in JSON: `released`, `expired`, `broken` or `retention_ended`.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
@@ -115,11 +226,12 @@ pub struct HistoryRequest {
 }
 
 /// Which grants the reader of a history needs. It may get others too.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum HistoryFilter {
     /// All of them.
     All,
-    /// Those of [`Request::JobHistory`].
+    /// What concerns jobs: their runs, the grants that were lost, and the records that have ended
+    /// by their time. A page may leave out one if it has a later one of its kind for the same job.
     Jobs,
 }
 
@@ -132,6 +244,22 @@ pub struct HistoryPage {
     pub next: Option<Position>,
     /// See [`History::complete_since`].
     pub complete_since: UnixTime,
+}
+
+impl HistoryPage {
+    /// The kind of each grant, for [`Answer::NotedHistory`](super::Answer::NotedHistory).
+    #[cfg(feature = "server")]
+    pub(crate) fn kinds(&self) -> Vec<GrantKind> {
+        self.grants.iter().map(EndedGrant::kind).collect()
+    }
+
+    /// Gives decoded grants their kinds back.
+    pub(crate) fn with_kinds(mut self, kinds: Vec<GrantKind>) -> Self {
+        let mut kinds = kinds.into_iter();
+        let restore = |it: EndedGrant| it.with_kind(kinds.next().unwrap_or_default());
+        self.grants = self.grants.into_iter().map(restore).collect();
+        self
+    }
 }
 
 /// Reads the newest `most` grants of `scope`.
@@ -160,11 +288,7 @@ where
             before,
             most,
         };
-        let request = match filter {
-            HistoryFilter::All => Request::History(request.into()),
-            HistoryFilter::Jobs => Request::JobHistory(request.into()),
-        };
-        let page = ask(request).await?;
+        let page = ask(Request::NotedHistory(request.into(), filter)).await?;
         grants.extend(page.grants);
         complete_since = complete_since.max(page.complete_since);
         before = page.next;

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+#[cfg(feature = "server")]
+use super::Pause;
 use super::{AcquireAttributes, LockMode};
 #[cfg(feature = "server")]
 use crate::types::Token;
@@ -103,17 +105,21 @@ pub fn split(record: &LockName) -> Option<(&str, KeyOrPeriod)> {
 ///
 /// The servers treat a name like a record's if it has any, whatever follows: it may state a long
 /// lifetime, and use the reserve of records. Their stored states depend on that.
-pub(crate) fn possible_jobs(name: &LockName) -> impl Iterator<Item = &str> {
+pub fn possible_jobs(name: &LockName) -> impl Iterator<Item = &str> {
     let name = name.as_str();
     let parts = name.match_indices(INFIX).map(|(at, _)| name.split_at(at));
     let has_infix = |rest: &str| rest.starts_with(KEY_INFIX) || rest.starts_with(PERIOD_INFIX);
     parts.filter_map(move |(job, rest)| has_infix(rest).then_some(job))
 }
 
-/// The lifetime that a retained lock states, or else a day. None if its name has no infix.
+/// The lifetime that a retained lock states, or else a day. None if its name has no infix, unless
+/// it is a pause without an end.
 #[cfg(feature = "server")]
 pub(crate) fn stated_lifetime(name: &LockName, value: Option<&LockValue>) -> Option<Lifetime> {
-    possible_jobs(name).next()?;
+    if possible_jobs(name).next().is_none() {
+        let pause = Pause::parse(value?)?;
+        return pause.is_endless.then_some(Lifetime::FOREVER);
+    }
     Some(value.and_then(Lifetime::parse).unwrap_or(Lifetime::DAY))
 }
 

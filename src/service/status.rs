@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 
 use super::limits::StateLimits;
-use super::{AccessStatus, DifferentLimits, LimitUsage, MemberTiming, Obstacle, RoleName};
+use super::{
+    AccessStatus, DifferentLimits, LimitUsage, MemberTiming, Obstacle, RoleName, Versions,
+};
 use crate::config::EIGHTHS_FOR_LOCKS;
 use crate::types::{ClusterId, Digest, MemberId, OpNumber, ProcessId, ServerId, Term, Token, View};
 
@@ -237,6 +239,10 @@ pub struct ServerStatus {
     #[doc(hidden)]
     #[serde(default)]
     pub has_session_quota: bool,
+    /// The newest version of the protocol that it speaks; 0 before version 20.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub protocol: u16,
     /// When this process asked for the status, and when it had it.
     #[serde(skip)]
     pub(crate) exchange: Option<(Instant, Instant)>,
@@ -363,6 +369,7 @@ impl ServerStatus {
             sync: None,
             limits: None,
             has_session_quota: false,
+            protocol: Versions::OURS.newest,
             exchange: None,
         }
     }

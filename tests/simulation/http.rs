@@ -148,7 +148,8 @@ impl Client<'_> {
                 break;
             }
         }
-        let close = async move |client| Ok(GatewaySession::new(&client, secret).close().await?);
+        let close =
+            async move |client| Ok(GatewaySession::new(&client, secret).close(None).await?);
         // If the close fails, the session ends when its lease expires.
         let _ = self.send(close).await;
         Ok(())
@@ -319,7 +320,7 @@ impl Client<'_> {
             let name = name.clone();
             let release = async move |client| {
                 let session = GatewaySession::new(&client, secret);
-                session.release(&name, token).await
+                session.release(&name, token, None).await
             };
             self.send(release).boxed_local()
         });

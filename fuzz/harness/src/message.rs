@@ -563,12 +563,14 @@ impl AnyCommand {
             Self::Release(call, acquired) => Command::Release {
                 id: call.id(known),
                 acquired: Seq(acquired.value()),
+                note: None,
             },
             Self::Lock(call, name) => call_command(call.id(known), Verb::Lock, name),
             Self::Unlock(call, name) => call_command(call.id(known), Verb::Unlock, name),
             Self::CloseSession(client, session) => Command::CloseSession {
                 client: client.id(known),
                 session: session.number(known),
+                notes: None,
             },
             Self::Expire(session, seen) => Command::Expire {
                 session: session.number(known),

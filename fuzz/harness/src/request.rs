@@ -4,9 +4,10 @@ use std::iter::successors;
 use std::time::Duration;
 
 use arbitrary::Arbitrary;
+use lockservice::inspect::RunOutcome;
 use lockservice::internals::service::{
-    EntryChange, HistoryRequest, Position, Records, ScanCursor, Scope, Search, Verb, WatchCursor,
-    WatchRequest,
+    EntryChange, HistoryFilter, HistoryRequest, Position, Records, RunNote, RunNotes, ScanCursor,
+    Scope, Search, Verb, WatchCursor, WatchRequest,
 };
 use lockservice::internals::types::LockPatterns;
 use lockservice::protocol::{Cursor, Revision};
@@ -172,8 +173,25 @@ impl AnyRequest {
                     [usize::from(self.choice % 3)],
                 is_whole: self.optional(2, ()).is_some(),
             })),
-            Request::Search(_) => Request::JobHistory(self.history(known).into()),
-            Request::JobHistory(_) => return None,
+            Request::Search(_) => Request::NotedHistory(
+                self.history(known).into(),
+                [HistoryFilter::All, HistoryFilter::Jobs][usize::from(self.choice % 2)],
+            ),
+            Request::NotedHistory(..) => Request::NotedRelease {
+                id,
+                acquired,
+                note: self.note(),
+            },
+            Request::NotedRelease { .. } => {
+                let each = self.optional(1, RunNotes::Each([(acquired, self.note())].into()));
+                let notes = each.unwrap_or_else(|| RunNotes::All(self.note())).into();
+                Request::NotedClose {
+                    client,
+                    session,
+                    notes,
+                }
+            }
+            Request::NotedClose { .. } => return None,
         })
     }
 
@@ -232,12 +250,21 @@ impl AnyRequest {
     }
 
     fn change(&self) -> EntryChange {
-        match self.choice % 6 {
+        match self.choice % 7 {
             0 => EntryChange::Release,
             1 => EntryChange::Withdraw,
             2 => EntryChange::SetValue(value(self.number)),
             3 => EntryChange::Retain(retention(self.number)),
+            6 => EntryChange::NotedRelease(self.note()),
             other => EntryChange::Decline { is_own: other == 4 },
+        }
+    }
+
+    fn note(&self) -> RunNote {
+        let outcomes = [RunOutcome::Succeeded, RunOutcome::ExitCode(self.choice)];
+        RunNote {
+            outcome: outcomes[usize::from(self.choice % 2)],
+            is_job: self.optional(2, ()).is_some(),
         }
     }
 }

@@ -120,10 +120,7 @@ impl LeasedSession {
             acquisition.guard_ended().await;
         }
         let servers = &self.shared.servers;
-        let request = Request::CloseSession {
-            client: self.client,
-            session: self.opened.id,
-        };
+        let request = Request::close(self.client, self.opened.id, self.acquisitions.run_notes());
         let mut answers = servers.answers.subscribe();
         loop {
             let moved = servers.moved.notified();

@@ -421,7 +421,9 @@ impl Fake {
             | Request::ChangeEntry { .. }
             | Request::Grants { .. }
             | Request::Search(_)
-            | Request::JobHistory(_)
+            | Request::NotedHistory(..)
+            | Request::NotedRelease { .. }
+            | Request::NotedClose { .. }
             | Request::List { .. } => script.unleased,
             Request::OpenSession { terms: Some(_), .. } => script.leased,
             Request::Call { id, .. }
@@ -624,7 +626,9 @@ fn kind_of(request: &Request) -> Option<Kind> {
         | Request::Show { .. }
         | Request::List { .. }
         | Request::Search(_)
-        | Request::JobHistory(_)
+        | Request::NotedHistory(..)
+        | Request::NotedRelease { .. }
+        | Request::NotedClose { .. }
         | Request::KeepAlive { .. }
         | Request::Watch(_)
         | Request::History(_)

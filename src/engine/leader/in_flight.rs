@@ -61,7 +61,11 @@ impl CallsInFlight {
         acquired: Seq,
     ) -> Command {
         let id = self.next_id(session, info);
-        let release = Command::Release { id, acquired };
+        let release = Command::Release {
+            id,
+            acquired,
+            note: None,
+        };
         self.begin(&release);
         release
     }
@@ -79,7 +83,7 @@ impl CallsInFlight {
         self.of(session).any(|call| match call {
             // A release that names its own call number removes nothing. The gateway sends such a
             // release as a fence, only to use up that number.
-            Command::Release { id, acquired } => *acquired == entry && id.seq != entry,
+            Command::Release { id, acquired, .. } => *acquired == entry && id.seq != entry,
             _ => false,
         })
     }

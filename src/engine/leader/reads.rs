@@ -8,8 +8,8 @@ use super::{Leader, Plan, PlanContext};
 use crate::config::MAX_NOTIFICATIONS;
 use crate::machine::Machine;
 use crate::service::{
-    Answer, EntryState, HistoryFilter, HistoryRequest, InView, LockInfo, Notifications, Page,
-    QueueEntryInfo, Refusal, Search, WatchRequest,
+    Answer, EntryState, InView, LockInfo, Notifications, Page, QueueEntryInfo, Refusal, Search,
+    WatchRequest,
 };
 use crate::types::View;
 
@@ -44,10 +44,6 @@ pub(super) fn notifications(
         }
     };
     InView { view, answer }
-}
-
-pub(super) fn history(machine: &Machine, request: &HistoryRequest, filter: HistoryFilter) -> Plan {
-    Plan::Read(Ok(Answer::History(machine.history(request, filter).into())))
 }
 
 impl<T> Leader<T> {

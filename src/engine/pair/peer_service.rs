@@ -12,7 +12,7 @@ use super::core::InStream;
 use super::inbox::FromPeer;
 use crate::config::{LONGEST_WAIT, MAX_FRAME_BYTES};
 use crate::engine::pair::protocol::{Frame, FrameAnswer, PeerInfo, Replication, Served};
-use crate::machine::BreakNotes;
+use crate::machine::{BreakNotes, TaggedNotes};
 use crate::rpc::serve::{AdmissionControl, Cost, Idle, answer_requests};
 use crate::rpc::{accept, server_transport};
 use crate::service::{Answer, Answers, Detailed, Refusal, Request, sole_answer};
@@ -122,6 +122,19 @@ impl Replication for ReplicationRpc {
             notes.restore(commands);
         }
         self.append(context, frame).await
+    }
+
+    async fn append_tagged(
+        self,
+        context: Context,
+        mut frame: Frame,
+        breaks: BreakNotes,
+        notes: TaggedNotes,
+    ) -> FrameAnswer {
+        if let Frame::Forward { commands, .. } = &mut frame {
+            notes.restore(commands);
+        }
+        self.append_noted(context, frame, breaks).await
     }
 
     async fn announce_view(self, _: Context, view: View) {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::machine::{BreakNotes, CLOCK_TOKENS_VERSION, Command};
+use crate::machine::{BreakNotes, CLOCK_TOKENS_VERSION, Command, TaggedNotes};
 use crate::transport::Addr;
 use crate::types::{ClusterId, Digest, MemberId, OpNumber, UnixTime};
 
@@ -123,10 +123,16 @@ impl Entry {
             None => postcard::to_vec(self),
         }
         .expect("memory takes everything");
-        // The format of a command is frozen, so the notes of breaks follow the entry.
-        if let Some(notes) = BreakNotes::of(commands) {
-            postcard::to_extend(&notes, &mut bytes).expect("memory takes everything");
+        // The format of a command is frozen, so notes follow the entry. A release ignores whatever
+        // follows the last part that it knows.
+        match (BreakNotes::of(commands), TaggedNotes::of(commands)) {
+            (None, None) => Ok(()),
+            (Some(breaks), None) => postcard::to_extend(&breaks, &mut bytes),
+            (breaks, Some(notes)) => {
+                postcard::to_extend(&(breaks.unwrap_or_default(), notes), &mut bytes)
+            }
         }
+        .expect("memory takes everything");
         // The log keeps the entry in memory, where spare capacity would not be counted.
         bytes.into_boxed_slice().into()
     }
@@ -135,9 +141,12 @@ impl Entry {
         let bytes = split_version(bytes).map_or(bytes, |(_, rest)| rest);
         let (mut entry, rest) = postcard::take_from_bytes(bytes).map_err(|_| UnreadableEntry)?;
         if let Self::Batch(batch) = &mut entry
-            && let Ok(notes) = postcard::from_bytes::<BreakNotes>(rest)
+            && let Ok((breaks, rest)) = postcard::take_from_bytes::<BreakNotes>(rest)
         {
-            notes.restore(&mut batch.commands);
+            breaks.restore(&mut batch.commands);
+            if let Ok(notes) = postcard::from_bytes::<TaggedNotes>(rest) {
+                notes.restore(&mut batch.commands);
+            }
         }
         Ok(entry)
     }
@@ -151,7 +160,7 @@ fn split_version(bytes: &[u8]) -> Option<(u16, &[u8])> {
 mod tests {
     use super::*;
     use crate::machine::BreakNote;
-    use crate::service::CallId;
+    use crate::service::{CallId, RunNote, RunNotes, RunOutcome};
     use crate::types::{ClientId, Seq, SessionId, Token};
 
     #[test]
@@ -202,5 +211,25 @@ mod tests {
         // A stored entry may have no notes after it.
         let stored = postcard::to_vec(&noted).expect("it encodes");
         assert_eq!(Entry::decode(&stored), Ok(entry(None)));
+    }
+
+    #[test]
+    fn tagged_notes_follow_those_of_breaks_where_0_17_ignores_them() {
+        let notes = RunNotes::All(RunNote::of_job(RunOutcome::Failed));
+        let entry = Entry::Batch(Batch {
+            round: Round(0),
+            time: UnixTime(1),
+            checkpoint: (OpNumber(0), Digest(0)),
+            commands: vec![Command::CloseSession {
+                client: ClientId::from_u128(1),
+                session: SessionId(1),
+                notes: Some(notes.into()),
+            }],
+        });
+        let bytes = entry.encode();
+        assert_eq!(Entry::decode(&bytes), Ok(entry));
+        assert_eq!(Entry::required_version(&bytes), None);
+        let (_, rest) = postcard::take_from_bytes::<Entry>(&bytes).expect("it decodes");
+        assert_eq!(postcard::from_bytes(rest).ok(), Some(BreakNotes::default()));
     }
 }

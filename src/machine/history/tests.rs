@@ -3,7 +3,7 @@ use std::time::Duration;
 use super::*;
 use crate::machine::tests::{ALICE, name};
 use crate::machine::{Command, Outcome};
-use crate::service::{AcquireOptions, Acquired, CallId};
+use crate::service::{AcquireOptions, Acquired, CallId, RunOutcome};
 use crate::types::{Lease, Retention, Seq, ServerId};
 
 const START: UnixTime = UnixTime(1_000);
@@ -74,7 +74,11 @@ impl World {
 
     fn release(&mut self, session: SessionId, acquired: Seq) {
         let id = self.id(session);
-        self.apply(&Command::Release { id, acquired });
+        self.apply(&Command::Release {
+            id,
+            acquired,
+            note: None,
+        });
     }
 
     /// Acquires and releases each of the locks.
@@ -156,7 +160,11 @@ fn each_grant_is_recorded_once_with_its_end_and_its_times() {
     world.acquire(third, "a");
     let client = ALICE;
     let session = third;
-    world.apply(&Command::CloseSession { client, session });
+    world.apply(&Command::CloseSession {
+        client,
+        session,
+        notes: None,
+    });
 
     let (grants, complete_since) = world.read("a");
     let row = |it: &EndedGrant| {
@@ -192,7 +200,11 @@ fn a_retained_grant_ends_with_its_retention_or_by_a_break() {
         token.expect("it is free")
     });
     let client = ALICE;
-    world.apply(&Command::CloseSession { client, session });
+    world.apply(&Command::CloseSession {
+        client,
+        session,
+        notes: None,
+    });
     assert_eq!(world.read("").0, []);
 
     world.at(1_009);
@@ -459,4 +471,25 @@ fn the_history_of_jobs_has_the_last_ended_record_of_each_and_nothing_else() {
     let (grants, _) = world.read_filtered("", HistoryFilter::Jobs);
     let names: Vec<_> = grants.iter().map(|it| it.name.as_str()).collect();
     assert_eq!(names, ["a/.once/3", "a/.once/2", "b/.once/1"]);
+}
+
+#[test]
+fn the_history_of_jobs_has_the_last_reported_run_and_the_last_lost_grant_of_each_name() {
+    let mut world = World::new(SMALL);
+    for (is_job, code) in [(true, 1), (true, 2), (false, 3)] {
+        let session = world.open();
+        world.acquire(session, "a");
+        let seen = world.machine.session(session).expect("it is open").next_seq;
+        world.apply(&Command::Expire { session, seen });
+        let session = world.open();
+        let (acquired, _) = world.acquire(session, "a");
+        let id = world.id(session);
+        let outcome = RunOutcome::ExitCode(code);
+        let note = Some(RunNote { outcome, is_job });
+        world.apply(&Command::Release { id, acquired, note });
+    }
+    let (grants, _) = world.read_filtered("", HistoryFilter::Jobs);
+    let ends: Vec<_> = grants.iter().map(|it| (it.end, it.outcome)).collect();
+    let run = (GrantEnd::Released, Some(RunOutcome::ExitCode(2)));
+    assert_eq!(ends, [run, (GrantEnd::Expired, None)]);
 }

@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 
 use super::*;
 use crate::machine::Outcome;
-use crate::service::{AcquireOptions, Acquired, CallId, Records, Search, Verb};
+use crate::service::{AcquireOptions, Acquired, CallId, Pause, Records, Search, Verb};
 
 const DATE: UnixTime = UnixTime(1_000_000);
 const CLUSTER: ClusterId = ClusterId(7);
@@ -124,7 +124,14 @@ fn a_waiter_for_a_retention_that_has_ended_retains_nothing() {
     let CallId {
         client, session, ..
     } = holder;
-    machine.apply(&Command::CloseSession { client, session }, ISSUER);
+    machine.apply(
+        &Command::CloseSession {
+            client,
+            session,
+            notes: None,
+        },
+        ISSUER,
+    );
     acquire(&mut machine, "job", 3_600);
     assert_eq!(restored(saved(machine), 100).locks(), 0);
 }
@@ -154,6 +161,26 @@ fn a_record_ends_when_it_would_have_ended_and_never_earlier() {
         assert_eq!(records.map(|(it, _)| left(&machine, it)), expected);
         let shown = machine.show(&name("a/.once/forever"));
         assert_eq!(shown.entries[0].since, Some(UnixTime(5)));
+    }
+}
+
+#[test]
+fn only_a_pause_without_a_time_survives_a_restore_of_any_age() {
+    for (is_endless, expected) in [
+        (true, Some(Lifetime::FOREVER.duration().as_secs())),
+        (false, None),
+    ] {
+        let pause = Pause {
+            since: UnixTime(5),
+            is_endless,
+            reason: "why",
+        };
+        let mut holder = SavedHolder::of_record(name("job"), UnixTime(5), Lifetime::FOREVER);
+        holder.mode = LockMode::Exclusive;
+        holder.attributes.value = pause.value().parse().ok();
+        let mut state = SavedState::new(DATE, Token(0));
+        state.add_retained(holder).unwrap();
+        assert_eq!(left(&restored(state, u32::MAX.into()), "job"), expected);
     }
 }
 

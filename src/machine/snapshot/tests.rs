@@ -505,6 +505,7 @@ fn retained_locks_leave_little_work_for_the_last_chunk() {
             Command::Release {
                 id: id(seq + 2),
                 acquired,
+                note: None,
             },
         ] {
             machine.apply(&command, ServerId::A);

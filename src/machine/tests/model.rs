@@ -151,7 +151,7 @@ impl Model {
             } => self
                 .set_value(id, *acquired, value)
                 .map_or_else(Outcome::Refused, Outcome::Call),
-            Command::Release { id, acquired } => match self.release(id, *acquired) {
+            Command::Release { id, acquired, .. } => match self.release(id, *acquired) {
                 Ok(outcome) => Outcome::Call(outcome),
                 Err(refusal) => Outcome::Refused(refusal),
             },
@@ -173,6 +173,7 @@ impl Model {
             Command::CloseSession {
                 client,
                 session: session_id,
+                ..
             } => self.drop_if(*session_id, |r| is_same(r.client, *client)),
             Command::Expire {
                 session: session_id,

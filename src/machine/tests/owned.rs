@@ -76,7 +76,14 @@ impl TestSession {
 
     fn release(&mut self, machine: &mut Machine, acquired: Seq) -> bool {
         let id = self.next();
-        machine.apply(&Command::Release { id, acquired }, ServerId::A) == Outcome::Call(true)
+        machine.apply(
+            &Command::Release {
+                id,
+                acquired,
+                note: None,
+            },
+            ServerId::A,
+        ) == Outcome::Call(true)
     }
 
     fn expire(&self, machine: &mut Machine) {

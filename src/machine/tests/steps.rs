@@ -158,12 +158,17 @@ impl Step {
                     Action::Release(before) => Command::Release {
                         id,
                         acquired: Seq(seq.saturating_sub(before)),
+                        note: None,
                     },
                 }
             }
             Self::Close { session, sender } => {
                 let (session, client) = find(session, sender);
-                Command::CloseSession { client, session }
+                Command::CloseSession {
+                    client,
+                    session,
+                    notes: None,
+                }
             }
             Self::Expire { session, seen } => Command::Expire {
                 session: find(session, Sender::Owner).0,

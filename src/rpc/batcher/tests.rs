@@ -257,17 +257,20 @@ async fn answers_of_the_wrong_number_or_type_are_failures() {
 #[tokio::test]
 async fn a_server_of_version_19_gets_no_newer_request() {
     let name = LockName::new("x").expect("a name");
-    let is_new = |it: &Request| matches!(it, Request::Search(_) | Request::JobHistory(_));
+    let is_new = |it: &dyn std::fmt::Debug| {
+        let text = format!("{it:?}");
+        text.contains("Search") || text.contains("Noted")
+    };
     let new = exchanges(&name).into_iter().filter(|(it, _)| is_new(it));
     let new: Vec<_> = new.map(|(request, _)| request).collect();
-    assert_eq!(new.len(), 2);
+    assert_eq!(new.len(), 5);
     for (version, request) in [19, 20]
         .into_iter()
         .flat_map(|it| new.iter().map(move |to| (it, to)))
     {
         let mut link = Link::of_version(version, 1);
         let _reply = link.ask(request.clone());
-        let (_, sent) = link.batch().await;
-        assert_eq!(is_new(&sent[0]), version == 20, "{sent:?}");
+        let (_, sent) = link.message().await;
+        assert_eq!(is_new(&sent), version == 20, "{sent:?}");
     }
 }

@@ -67,7 +67,7 @@ impl GatewayClient {
         };
         // After a failure, the session is closed before the response is sent, so that the client's
         // next request has room for a new session.
-        if acquired.is_ok() || session.close().await.is_ok() {
+        if acquired.is_ok() || session.close(None).await.is_ok() {
             let _ = keep.send(());
         }
         match acquired {

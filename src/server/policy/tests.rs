@@ -45,7 +45,10 @@ fn each_request_needs_its_right_to_its_lock() {
         for right in [None].into_iter().chain(Right::ALL.map(Some)) {
             for (mut request, _) in exchanges(&name(lock)) {
                 let method = match &request {
-                    Request::Watch(_) | Request::History(_) | Request::JobHistory(_) => "Observe",
+                    Request::Watch(_) | Request::History(_) | Request::NotedHistory(..) => {
+                        "Observe"
+                    }
+                    Request::NotedClose { .. } => "CloseSession",
                     Request::Search(_) => "List",
                     Request::SetValue { .. } => "SetValue",
                     Request::IsHeld { .. } | Request::IsRecorded { .. } => "IsHeld",
@@ -58,7 +61,9 @@ fn each_request_needs_its_right_to_its_lock() {
                         continue;
                     }
                     Request::AcquireEntry { .. } => "Acquire",
-                    Request::ChangeEntry { .. } | Request::Withdraw { .. } => "Release",
+                    Request::ChangeEntry { .. }
+                    | Request::Withdraw { .. }
+                    | Request::NotedRelease { .. } => "Release",
                     Request::Grants { .. } => "Holdings",
                     Request::LongPoll { .. } => "Poll",
                     other => LockServiceRequest::from(other.clone()).kind(),

@@ -9,8 +9,8 @@ use super::*;
 use crate::config::LEASE;
 use crate::inspect::samples::free;
 use crate::service::{
-    EntryChange, LockMode, Position, Records, Scope, Search, SessionEntry, Updates, WatchCursor,
-    WatchRequest,
+    EntryChange, HistoryFilter, LockMode, Position, Records, RunNote, RunNotes, RunOutcome, Scope,
+    Search, SessionEntry, Updates, WatchCursor, WatchRequest,
 };
 use crate::types::{ClusterId, Lease, OpNumber, ServerId};
 
@@ -98,11 +98,30 @@ fn history(name: LockName) -> (Request, Answer) {
     )
 }
 
-fn job_history(name: LockName) -> (Request, Answer) {
-    let (Request::History(request), answer) = history(name) else {
+/// The requests of version 20 that carry a note, or ask for the notes.
+fn noted(name: &LockName) -> [(Request, Answer); 4] {
+    let (Request::History(request), Answer::History(page)) = history(name.clone()) else {
         panic!("it asks for the history");
     };
-    (Request::JobHistory(request), answer)
+    let note = RunNote::of_job(RunOutcome::Failed);
+    let change = Request::ChangeEntry {
+        id: ID,
+        name: name.clone(),
+        acquired: Seq(1),
+        change: EntryChange::NotedRelease(note),
+    };
+    [
+        (
+            Request::NotedHistory(request, HistoryFilter::Jobs),
+            Answer::NotedHistory(page, Vec::new()),
+        ),
+        (Request::release(ID, Seq(1), Some(note)), Answer::Call(true)),
+        (
+            Request::close(CLIENT, SESSION, Some(RunNotes::All(note))),
+            Answer::Done,
+        ),
+        (change, Answer::Call(true)),
+    ]
 }
 
 fn watched(name: LockName) -> (Request, Answer) {
@@ -248,6 +267,7 @@ pub(crate) fn exchanges(name: &LockName) -> Vec<(Request, Answer)> {
     };
     let [polled, long_polled] = polls();
     let of_gateway = gateway_exchanges(&name);
+    let with_notes = noted(&name);
     let mut all = vec![
         (open, Answer::Opened(opened)),
         (call(Verb::Lock), Answer::Call(true)),
@@ -263,7 +283,6 @@ pub(crate) fn exchanges(name: &LockName) -> Vec<(Request, Answer)> {
         (Request::IsHeld { name: name.clone() }, Answer::Call(true)),
         held_name(name.clone()),
         history(name.clone()),
-        job_history(name.clone()),
         (
             Request::Search(Search::new("x", Records::Newest).into()),
             Answer::Found(page.clone().into()),
@@ -279,6 +298,7 @@ pub(crate) fn exchanges(name: &LockName) -> Vec<(Request, Answer)> {
         (Request::CloseSession { client, session }, Answer::Done),
     ];
     all.extend(of_gateway);
+    all.extend(with_notes);
     all
 }
 

@@ -21,6 +21,7 @@ mod long_texts;
 mod observe;
 mod once;
 mod order;
+mod outcomes;
 mod permits;
 mod queue;
 mod recording;

@@ -13,7 +13,7 @@ use crate::clerk::call::driven::expect_runtime;
 use crate::clerk::error::{LossReason, OnceError, ReleaseError};
 use crate::clerk::hold::guard::LockGuard;
 use crate::clerk::hold::with_lock::{Guards as _, run};
-use crate::service::Record;
+use crate::service::{Record, RunNote, RunOutcome};
 
 /// Whether a job has to run.
 #[derive(Debug)]
@@ -42,6 +42,7 @@ impl<G> Once<G> {
 ///
 /// Run the job by [`with_guard`](Self::with_guard), or call [`succeed`](Self::succeed) after it has
 /// succeeded. Dropping or releasing the guard records nothing, so the next candidate runs the job.
+/// The history then shows the run as [failed](RunOutcome::Failed).
 #[must_use = "a guard that is dropped releases its lock, and records no success; \
               `let _ =` drops it at once, so write `let _guard =`"]
 pub struct OnceGuard {
@@ -89,7 +90,10 @@ impl OnceGuard {
         self,
         job: impl AsyncFnOnce(&Self) -> Result<T, E>,
     ) -> Result<Result<T, E>, OnceError> {
+        // This is the outcome if the future is dropped.
+        self.set_outcome(RunOutcome::Stopped);
         let output = run(self.guards(), self.lost(), || job(&self)).await;
+        self.set_outcome(RunOutcome::Failed);
         let output = output.map_err(OnceError::Lost)?;
         self.finish(output.is_ok()).await?;
         Ok(output)
@@ -137,6 +141,12 @@ impl OnceGuard {
     /// Safe: the lock is released in the background.
     pub async fn release(self) -> Result<(), ReleaseError> {
         self.lock.release().await
+    }
+
+    /// Sets what the release reports to the history. A loss of the lock before then outranks it.
+    #[doc(hidden)]
+    pub fn set_outcome(&self, outcome: RunOutcome) {
+        self.lock.set_run(RunNote::of_job(outcome));
     }
 
     /// Ends the job, with a record if it has succeeded.

@@ -95,7 +95,11 @@ impl Acquisitions {
     /// Notes that a server has executed the release at `place`. Returns the lock, if the request
     /// has given up before it had a guard.
     pub(in crate::clerk::session) fn note_released(&self, place: u64) -> Option<LockName> {
-        self.table().to_release.releases.remove(&place)?.abandoned
+        let mut table = self.table();
+        let release = table.to_release.releases.remove(&place)?;
+        table.runs.remove(&release.acquired);
+        drop(table);
+        release.abandoned
     }
 
     /// Notes that the session is closed, which leaves nothing to release.

@@ -178,6 +178,7 @@ fn a_grant_that_an_acquire_may_have_returned_is_not_declined() {
         let fence = Command::Release {
             id,
             acquired: id.seq,
+            note: None,
         };
         let _ = gateway.engine.apply(at(10), &fence);
         let withdrawn = gateway.read(&gateway.decline(true));

@@ -34,8 +34,8 @@ impl CallKey {
                 .confirms_grants()
                 .then_some(Self::Open { clerk, has_lease });
         }
-        if let Request::CloseSession { client, session } = request {
-            return Some(Self::Close(*session, *client));
+        if let Some((client, session)) = request.closed_session() {
+            return Some(Self::Close(session, client));
         }
         if let Request::AcquireEntry { session, name, .. }
         | Request::FindEntry { session, name, .. }

@@ -87,6 +87,7 @@ fn a_waiter_is_notified_when_it_is_granted_the_lock() {
     let release = Command::Release {
         id: alice.next(),
         acquired: first,
+        note: None,
     };
     machine.apply_and_notify(&release, ServerId::A, |session| notified.push(session));
     assert_eq!(notified, [bob.0.session]);

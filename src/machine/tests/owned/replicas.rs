@@ -53,6 +53,7 @@ fn a_restored_lock_that_its_holder_has_left_belongs_to_no_session() {
         Command::Release {
             id: alice.next(),
             acquired,
+            note: None,
         },
         Command::Elapse {
             token,
@@ -143,7 +144,11 @@ fn a_closed_session_no_longer_counts_with_its_texts_or_for_its_identity() {
     for command in [
         Command::OpenSession { client, terms },
         Command::Clock { time: UnixTime(1) },
-        Command::CloseSession { client, session },
+        Command::CloseSession {
+            client,
+            session,
+            notes: None,
+        },
     ] {
         machine.apply(&command, ServerId::A);
         assert_restorable(&machine);

@@ -76,6 +76,7 @@ pub(super) fn deliver_answer(
             | Answer::Grants(_)
             | Answer::Name(_)
             | Answer::History(_)
+            | Answer::NotedHistory(..)
             | Answer::Lock(_)
             | Answer::Page(_)
             | Answer::Found(_)
