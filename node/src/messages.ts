@@ -48,14 +48,18 @@ export type Order =
  * - `release`: frees the lock, and reports whether it was held to the end.
  * - `succeed`: records the success of a job, and then frees its lock.
  * - `cancel`: ends the task, and frees whatever it has.
+ * - `begin`: the callback of a job is called, so its end has an outcome.
  * - `conclude`: ends a wait at its limit. The request takes its grant if it has one by then.
  * - `expire`: the holder was told that its lease has ended, and may still be stopping its work.
  * - `abandon`: the process exits while work may be under way, so only its lease may end the lock.
  * - `probe`: makes a waiter report `queued` again, as soon as a server responds.
  */
-export type Command = Ending | "conclude" | "expire" | "abandon" | "probe";
+export type Command = Ending | "begin" | "conclude" | "expire" | "abandon" | "probe";
 
 export type Ending = "release" | "succeed" | "cancel";
+
+/** How the run of a job has ended, for the servers' history. */
+export type RunOutcome = "succeeded" | "failed" | "at_most" | "stopped" | "lost";
 
 /** A client is being closed, so the sessions that an outage has left open get one more attempt. */
 export interface Cleanup {

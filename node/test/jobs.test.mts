@@ -312,3 +312,35 @@ test("a job that is done frees a grant that a shared session has kept", PATIENCE
   assert.deepEqual(await locks.once("job", "key", DAY, never), SKIPPED);
   await until(() => count("release") > 0);
 });
+
+for (const engine of ENGINES) {
+  test(
+    `each end of a job is reported, also after a failover of a ${engine}`,
+    PATIENCE,
+    async (t) => {
+      const servers = await Servers.start(t, engine);
+      const locks = servers.client();
+      const untilAborted = ({ signal }: Job) => once(signal, "abort");
+      await locks.once("succeeded", "key", DAY, succeed);
+      await assert.rejects(locks.once("failed", "key", DAY, () => Promise.reject(new Error("no"))));
+      await assert.rejects(locks.once("hung", "key", { ...DAY, atMostMs: 500 }, untilAborted));
+      await locks.request("plain", succeed);
+      const closing = servers.client();
+      const stop = (job: Job) => Promise.all([untilAborted(job), closing.close()]);
+      await assert.rejects(closing.once("stopped", "key", DAY, stop));
+      await until(() => servers.isFree("stopped"));
+      servers.programs[await servers.leader()]?.child.kill("SIGKILL");
+
+      type Listed = { name: string; last_run: { outcome: string } }[];
+      const printed = await servers.lockc("--timeout=60s", "jobs", "--json");
+      const listed = JSON.parse(printed) as { jobs: Listed; without_success: Listed };
+      const jobs = [...listed.jobs, ...listed.without_success];
+      assert.deepEqual(Object.fromEntries(jobs.map((it) => [it.name, it.last_run.outcome])), {
+        succeeded: "succeeded",
+        failed: "failed",
+        hung: "at_most",
+        stopped: "stopped",
+      });
+    },
+  );
+}

@@ -28,6 +28,11 @@ impl SignalDeath {
         Self { signal, of_group }
     }
 
+    /// The number of the signal.
+    pub(super) fn signal(self) -> u8 {
+        u8::try_from(self.signal).unwrap_or(u8::MAX)
+    }
+
     /// The exit code that shells report for a program that died of the signal.
     pub(super) fn code(self) -> u8 {
         u8::try_from(128 + self.signal).unwrap_or(u8::MAX)

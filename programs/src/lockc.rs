@@ -103,7 +103,7 @@ async fn run(cli: Cli) -> Exit {
         Command::Show(options) => locks::show(client.reader(), &options).await,
         Command::Why(options) => locks::why(client.reader(), &options).await,
         Command::History(options) => locks::history(client.reader(), &options).await,
-        Command::Jobs(options) => jobs::run(client.reader(), options).await,
+        Command::Jobs(options) => jobs::run(client, options, cli.timeout.is_some()).await,
         Command::Backup(options) => backup::run(client.reader(), &options).await,
         Command::Break(options) => locks::break_lock(client.operator(), &options).await,
         Command::Watch(options) => locks::watch(client, &options).await,

@@ -4,7 +4,9 @@ use std::fmt;
 use std::time::{Duration, SystemTime};
 
 use crate::escape::escaped;
-use lockservice::inspect::QueueEntryInfo;
+use lockservice::inspect::{EndedGrant, QueueEntryInfo};
+use lockservice::internals::service::Pause;
+use lockservice::types::UnixTime;
 
 /// Formats a span in the largest unit that fits into it twice.
 pub(crate) fn roughly(span: Duration) -> String {
@@ -17,6 +19,36 @@ pub(crate) fn roughly(span: Duration) -> String {
     };
     let plural = if count == 1 { "" } else { "s" };
     format!("{count} {unit}{plural}")
+}
+
+/// `12 minutes ago`. A time in the future, by a clock that is ahead, was 0 seconds ago.
+pub(crate) fn ago(time: UnixTime, now: SystemTime) -> String {
+    let age = now.duration_since(time.time()).unwrap_or_default();
+    format!("{} ago", roughly(age))
+}
+
+/// `ops@ws 2 days ago: new schema`, if `holder` is a pause. One that ends also says when.
+pub(crate) fn pause(holder: &QueueEntryInfo, now: SystemTime) -> Option<String> {
+    let pause = Pause::of(holder)?;
+    let left = holder.retained_for.filter(|_| !pause.is_endless);
+    let left = left.map_or_default(|it| format!(", {} left", roughly(it)));
+    let since = ago(pause.since, now);
+    let reason = escaped(pause.reason);
+    Some(format!("{} {since}{left}: {reason}", HolderName(holder)))
+}
+
+/// The outcome of a run, such as `exit 3`. One that has reported nothing shows how its grant ended.
+pub(crate) fn run_end(run: &EndedGrant) -> String {
+    let outcome = run.outcome.map(|it| it.to_string());
+    outcome.unwrap_or_else(|| run.end.to_string())
+}
+
+/// Who held an ended grant, as [`HolderName`] shows a holder.
+pub(crate) fn former_holder(grant: &EndedGrant) -> String {
+    match &grant.session_name {
+        Some(name) => escaped(name.as_str()).to_string(),
+        None => format!("{}/{}", grant.client, grant.session),
+    }
 }
 
 pub(crate) fn stamp(time: SystemTime) -> String {

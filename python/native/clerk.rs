@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::ffi::OsString;
 use std::sync::Mutex;
 
-use lockservice::inspect::EndedGrant;
+use lockservice::inspect::{EndedGrant, RunOutcome};
 use lockservice::internals::poison::locked;
 use lockservice::types::Lease;
 use lockservice::{ClerkBuilder, ConnectError, InspectError, LockMode, QueueEntryInfo, Ticket};
@@ -304,6 +304,11 @@ struct Ended {
     end: &'static str,
     reason: Option<String>,
     broken_by: Option<String>,
+    outcome: Option<&'static str>,
+    exit_code: Option<u8>,
+    signal: Option<u8>,
+    is_job: bool,
+    is_pause: bool,
 }
 
 impl From<EndedGrant> for Ended {
@@ -321,6 +326,11 @@ impl From<EndedGrant> for Ended {
             end: it.end.as_str(),
             reason: it.reason,
             broken_by: it.broken_by.map(|it| it.as_str().to_owned()),
+            outcome: it.outcome.map(RunOutcome::as_str),
+            exit_code: it.outcome.and_then(RunOutcome::exit_code),
+            signal: it.outcome.and_then(RunOutcome::signal),
+            is_job: it.is_job,
+            is_pause: it.is_pause,
         }
     }
 }

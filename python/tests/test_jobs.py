@@ -409,3 +409,41 @@ def test_a_ticket_for_any_lock_names_it(client: Client, aclient: AsyncClient, na
         client.acquire_any_ticket(names, lease=LONG_LEASE, timeout=0)
     client.release_ticket(second)
     assert client.acquire_any_ticket(names, lease=LONG_LEASE).name == names[1]
+
+
+def test_each_end_of_a_job_is_reported_and_survives_a_failover(own_servers: Servers) -> None:
+    with Client(lease=LONG_LEASE) as client:
+        with client.once("succeeded", "key", remember=DAY):
+            pass
+        for name, error in [("failed", ValueError), ("interrupted", KeyboardInterrupt)]:
+            with pytest.raises(error), client.once(name, "key", remember=DAY):
+                raise error("a secret")
+        with pytest.raises(LockLost), client.once("hung", "key", remember=DAY, at_most=1) as due:
+            due.wait_lost(PATIENCE)
+
+        async def run(name: str, begun: asyncio.Event, at_most: float | None) -> None:
+            async with AsyncClient(lease=LONG_LEASE) as other:
+                async with other.once(name, "key", remember=DAY, at_most=at_most):
+                    begun.set()
+                    await asyncio.sleep(PATIENCE)
+
+        async def main() -> None:
+            with pytest.raises(LockLost):
+                await run("task-hung", asyncio.Event(), 1)
+            task = asyncio.create_task(run("task-cancelled", begun := asyncio.Event(), None))
+            await begun.wait()
+            task.cancel()
+            await asyncio.wait([task])
+
+        asyncio.run(main())
+        wait_until(lambda: len(client.history().grants) == 6)
+        own_servers.kill_leader()
+        assert {it.name: it.outcome for it in client.history().grants if it.is_job} == {
+            "succeeded": "succeeded",
+            "failed": "failed",
+            "interrupted": "stopped",
+            "hung": "at_most",
+            "task-hung": "at_most",
+            "task-cancelled": "stopped",
+        }
+    assert own_servers.lockc("jobs", "check", "--failing", check=False).count("last run") == 5

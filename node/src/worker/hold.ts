@@ -2,7 +2,16 @@
 
 import { now, setAlarm, within } from "../clock";
 import { hasCode, heldTooLong, LockError, messageOf } from "../errors";
-import type { Command, Ending, Failure, JobTerms, Outcome, Report, Terms } from "../messages";
+import type {
+  Command,
+  Ending,
+  Failure,
+  JobTerms,
+  Outcome,
+  Report,
+  RunOutcome,
+  Terms,
+} from "../messages";
 import { AT_MOST_MARGIN_MS, CLEANUP_MS } from "../timing";
 import { Aborter } from "./aborter";
 import { DONE, join, WITHDRAWN } from "./acquire";
@@ -54,6 +63,8 @@ export class Hold implements Entry, Contender, Grantee {
   /** What the holder was last told of a late renewal. */
   #stall: string | undefined;
   #loss: Failure | undefined;
+  /** What the release of a job reports, from the call of its callback on. */
+  #runOutcome: RunOutcome | undefined;
   /** Ends the state `holding`. */
   #leave: ((command: Ending) => void) | undefined;
   readonly #alarms: (() => void)[] = [];
@@ -123,6 +134,7 @@ export class Hold implements Entry, Contender, Grantee {
 
   command(command: Command): void {
     if (command === "expire") this.#lose("its lease was not renewed in time");
+    else if (command === "begin") this.#runOutcome ??= "failed";
     else if (command === "conclude") this.#conclude();
     else if (command === "abandon") this.#isAbandoned = true;
     else if (command === "probe") this.#session?.renewNow();
@@ -332,7 +344,14 @@ export class Hold implements Entry, Contender, Grantee {
       this.#alarms.push(setAlarm(endsAt + AT_MOST_MARGIN_MS, end));
     }
     const command = await new Promise<Ending>((resolve) => (this.#leave = resolve));
-    return this.#loss === undefined ? command : "cancel";
+    const ending = this.#loss === undefined ? command : "cancel";
+    if (ending === "cancel") this.#runOutcome &&= this.#whyCutShort(endsAt);
+    return ending;
+  }
+
+  #whyCutShort(endsAt: number): RunOutcome {
+    if (now() >= endsAt) return "at_most";
+    return this.#loss === undefined ? "stopped" : "lost";
   }
 
   /** The session may be alive. Freeing the lock now would let in a rival while the work stops. */
@@ -405,6 +424,7 @@ export class Hold implements Entry, Contender, Grantee {
     await record(session, grant, job, this.#aborter).catch((error: unknown) => {
       throw this.#aborter.aborted ? new LockError("unavailable", "the client is closed") : error;
     });
+    this.#runOutcome = "succeeded";
     // The success stands, whatever becomes of the lock.
     const freed = this.#free();
     await within(CLEANUP_MS, freed);
@@ -417,7 +437,7 @@ export class Hold implements Entry, Contender, Grantee {
     const isFollower = this.#contenders.releases++ > 0;
     let isHedged = false as boolean;
     const released = session
-      .release(this.#name, token, isFollower, () => (isHedged = true))
+      .release(this.#name, token, this.#runOutcome, isFollower, () => (isHedged = true))
       .finally(() => this.#contenders.releases--)
       .then((): Outcome => ({ type: "released" }), failure);
     const { servers } = session;
@@ -465,7 +485,7 @@ export class Hold implements Entry, Contender, Grantee {
   async #free(): Promise<boolean> {
     this.#state = "leaving";
     try {
-      await this.#session?.withdraw(this.#name);
+      await this.#session?.withdraw(this.#name, this.#runOutcome);
       if (this.#session) this.#pool.servers.releasedAt = now();
       return true;
     } catch {

@@ -5,7 +5,7 @@ import { connect as connectTls, type SecureContext } from "node:tls";
 
 import { now } from "../clock";
 import { LockError } from "../errors";
-import type { Parameters } from "../messages";
+import type { Parameters, RunOutcome } from "../messages";
 import { Connection } from "./connection";
 import type { Host } from "./host";
 import type { Response } from "./response";
@@ -15,6 +15,7 @@ export interface Request {
   path: string;
   session?: string;
   parameters?: Parameters;
+  outcome?: RunOutcome | undefined;
   /** How long the server may hold its response back, in milliseconds. */
   wait?: number;
   /** A success has one of these fields. Otherwise, no lock server has responded. */
@@ -162,13 +163,14 @@ export class Server {
     }
   }
 
-  #encode({ method, path, session, parameters, wait }: Request): string {
+  #encode({ method, path, session, parameters, outcome, wait }: Request): string {
     const form = encodeForm(wait ? { ...parameters, wait: `${wait}ms` } : parameters);
     const query = method === "GET" ? `?${form}` : "";
     const prefix = this.#base.pathname === "/" ? "" : this.#base.pathname;
     const token = this.#credentials.token();
     let head = `${method} ${prefix}${path}${query} HTTP/1.1\r\nhost: ${this.#base.host}\r\n`;
     if (session !== undefined) head += `lock-session: ${session}\r\n`;
+    if (outcome !== undefined) head += `lock-outcome: ${outcome}\r\n`;
     if (token !== undefined) head += `authorization: Bearer ${token}\r\n`;
     // Saves the request that would fetch the token.
     if (wait && parameters?.poll) head += "prefer: grant\r\n";

@@ -9,7 +9,7 @@
 
 import { now } from "../clock";
 import { LockError } from "../errors";
-import type { Parameters } from "../messages";
+import type { Parameters, RunOutcome } from "../messages";
 import type { Call, Reply, Servers } from "./failover";
 
 /** A request for a lock, as its session sees it. */
@@ -185,11 +185,12 @@ export class Session {
   async release(
     name: string,
     token: bigint,
+    outcome: RunOutcome | undefined,
     isFollower: boolean,
     onStall?: () => void,
   ): Promise<void> {
     const grant = { name, token: String(token) };
-    const { body, isRepeated } = await this.#release(grant, isFollower, onStall);
+    const { body, isRepeated } = await this.#release(grant, outcome, isFollower, onStall);
     if (body.error === undefined) return;
     // A proxy may have repeated the request, so the response counts for more than `isRepeated`.
     if (body.broken === false) return;
@@ -198,10 +199,13 @@ export class Session {
   }
 
   /** Frees whatever the session has of `name`: a grant, a place in the queue, or nothing. */
-  async withdraw(name: string): Promise<void> {
-    if (this.size === 1 || this.#closing) return this.close();
+  async withdraw(name: string, outcome?: RunOutcome): Promise<void> {
+    // The outcome of a close applies to each lock of the session, also to a tainted one.
+    const mayClose =
+      outcome === undefined || this.#tainted.size === 0 || this.#ended.signal.aborted;
+    if ((this.size === 1 && mayClose) || this.#closing) return this.close(outcome);
     this.taint(name);
-    await this.#release({ name });
+    await this.#release({ name }, outcome);
   }
 
   /**
@@ -209,10 +213,11 @@ export class Session {
    * the session a whole new lease, and the next request for its locks would wait that out, so they
    * are told then.
    */
-  close(): Promise<void> {
+  close(outcome?: RunOutcome): Promise<void> {
     if (this.#closing !== undefined) return this.#closing;
     const deadline = now() + this.servers.timing.lease;
-    const request = { method: "DELETE", path: "/v1/sessions", session: this.#secret } as const;
+    const session = this.#secret;
+    const request = { method: "DELETE", path: "/v1/sessions", session, outcome } as const;
     this.#stop(CLOSED);
     this.#closing = this.servers.lanes.release.run(async () => {
       try {
@@ -228,8 +233,13 @@ export class Session {
   }
 
   /** Retries the release for up to one lease from its turn, unless the session has ended. */
-  #release(parameters: Parameters, isFollower = false, onStall?: () => void): Promise<Reply> {
-    const request = { method: "POST", path: "/v1/locks/release", parameters } as const;
+  #release(
+    parameters: Parameters,
+    outcome?: RunOutcome,
+    isFollower = false,
+    onStall?: () => void,
+  ): Promise<Reply> {
+    const request = { method: "POST", path: "/v1/locks/release", parameters, outcome } as const;
     const send = () => {
       this.checkAlive();
       const deadline = now() + this.servers.timing.lease;

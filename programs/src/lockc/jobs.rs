@@ -1,4 +1,4 @@
-//! `lockc jobs`: lists and checks the jobs that run once, and saves their records.
+//! `lockc jobs`: lists, checks and pauses the jobs that run once, and saves their records.
 //!
 //! The timeout applies to each request, not to the command: many records take many requests.
 
@@ -6,6 +6,8 @@ pub(super) mod check;
 mod due;
 pub(super) mod import;
 mod options;
+mod pause;
+mod resume;
 mod table;
 
 use std::collections::BTreeSet;
@@ -18,7 +20,6 @@ pub(super) use self::options::JobsOptions;
 use super::lazy_client::{Failure, LazyClient};
 use super::listing::list_all;
 use super::schedule::Period;
-use super::successes::ended_successes;
 use super::{exit_after, print, print_either};
 use crate::exit::{Exit, complain};
 use crate::records::Success;
@@ -29,23 +30,31 @@ use lockservice::clerk::{Clerk, InspectError};
 use lockservice::internals::record::{KeyOrPeriod, split};
 use lockservice::internals::service::{HistoryFilter, Records};
 
-pub(super) async fn run(mut client: LazyClient, options: JobsOptions) -> Exit {
+/// `has_timeout`: the user has set `--timeout`.
+pub(super) async fn run(client: LazyClient, options: JobsOptions, has_timeout: bool) -> Exit {
     if options.command.is_some() && (options.json || !options.prefix.is_empty()) {
         let problem = "--prefix and --json apply only to `lockc jobs` without a command; to export \
                        some records, write `export --prefix`";
         complain("lockc", &problem);
         return Exit::Usage;
     }
-    let exit = execute(&mut client, options).await;
+    let mut client = client.reader();
+    let exit = execute(&mut client, options, has_timeout).await;
     client.close().await;
     exit.unwrap_or_else(|failure| failure.report())
 }
 
-async fn execute(client: &mut LazyClient, options: JobsOptions) -> Result<Exit, Failure> {
+async fn execute(
+    client: &mut LazyClient,
+    options: JobsOptions,
+    has_timeout: bool,
+) -> Result<Exit, Failure> {
     let clerk = client.clerk().await?;
     Ok(match options.command {
         None => list(&clerk, &options.prefix, options.json).await?,
         Some(JobsCommand::Check(options)) => check::check(&clerk, &options).await?,
+        Some(JobsCommand::Pause(options)) => pause::pause(client, &options, has_timeout).await,
+        Some(JobsCommand::Resume { name }) => resume::resume(client, &name).await?,
         Some(JobsCommand::Export { prefix }) => export(client, &prefix).await?,
         Some(JobsCommand::Import(options)) => import::import(client, &clerk, &options).await,
     })
@@ -53,7 +62,7 @@ async fn execute(client: &mut LazyClient, options: JobsOptions) -> Result<Exit, 
 
 async fn list(clerk: &Clerk, prefix: &str, is_json: bool) -> Result<Exit, InspectError> {
     let view = read_jobs(clerk, prefix).await?;
-    let text = || table::jobs_table(&view.jobs, SystemTime::now(), terminal_width());
+    let text = || table::jobs_table(&view, SystemTime::now(), terminal_width());
     let printed = print_either(is_json, || to_string_pretty(&view), text);
     Ok(exit_after(printed.await, Exit::Yes))
 }
@@ -64,8 +73,9 @@ pub(super) async fn read_jobs(clerk: &Clerk, prefix: &str) -> Result<JobsView, I
     let retained: Vec<_> = locks.iter().flat_map(Success::retained).collect();
     warn_of_mixed_forms(&retained);
     jobs.extend(retained);
-    jobs.extend(ended_successes(clerk, prefix, HistoryFilter::Jobs).await?);
-    Ok(jobs.view(&locks))
+    // The history is read last, so that a record or a run which ends in between is not missed.
+    let history = clerk.filtered_history(prefix, HistoryFilter::Jobs).await?;
+    Ok(jobs.view(&locks, Some(history)))
 }
 
 /// Warns of each job with records of both a schedule and a duration, as each form runs by itself.

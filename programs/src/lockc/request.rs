@@ -14,7 +14,7 @@ use super::outage::{JobTimes, OutagePolicy};
 use super::{nesting, waiting};
 use crate::exit::{Exit, complain};
 use crate::options;
-use lockservice::clerk::{AcquireError, Clerk, LockRequest, Unavailable};
+use lockservice::clerk::{AcquireError, Clerk, LockGuard, LockRequest, Unavailable};
 use lockservice::inspect::LockMode;
 use lockservice::types::{LockName, LockValue, SessionId};
 
@@ -99,6 +99,20 @@ pub(super) enum QueueTime {
     Unlimited,
 }
 
+impl QueueTime {
+    /// Asks once for the lock of `request`. Returns none if others hold it.
+    pub(super) async fn acquire(
+        self,
+        request: LockRequest,
+    ) -> Result<Option<LockGuard>, AcquireError> {
+        match self {
+            Self::Zero => Ok(request.try_acquire().await?.acquired()),
+            Self::AtMost(left) => request.queue_timeout(left).acquire().await.map(Some),
+            Self::Unlimited => request.acquire().await.map(Some),
+        }
+    }
+}
+
 /// Why a lock was neither granted nor found held.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RequestError {
@@ -120,6 +134,22 @@ impl RequestError {
 }
 
 impl RequestOptions {
+    /// The options of an exclusive request that waits for at most `wait`.
+    pub(super) fn exclusive(wait: Option<Duration>, has_timeout: bool) -> Self {
+        Self {
+            nonblock: false,
+            wait,
+            shared: false,
+            permits: None,
+            weight: None,
+            value: None,
+            conflict_exit_code: None,
+            verbose: false,
+            outer: Outer(nesting::outer_session()),
+            has_timeout,
+        }
+    }
+
     /// The exit code if others hold the lock.
     pub(super) fn conflict_exit_code(&self) -> u8 {
         self.conflict_exit_code.unwrap_or(CONFLICT)

@@ -13,13 +13,27 @@ const CUT: char = '…';
 ///
 /// Other clients can read it, so it has no arguments: they may contain secrets.
 pub(super) fn session_name(cluster: &Cluster, program: impl AsRef<OsStr>) -> String {
-    if let Some(name) = &cluster.options.session_name {
-        return name.as_str().to_owned();
-    }
-    let host = rustix::system::uname();
-    let host = host.nodename().to_string_lossy();
     let program = program.as_ref().to_string_lossy();
-    name_of(&user(), &host, std::process::id(), &program)
+    let default = || name_of(&user(), &host(), std::process::id(), &program);
+    given(cluster).unwrap_or_else(default)
+}
+
+/// Returns `--session-name`, or else a name such as `ops@ws`, for what outlasts this process.
+pub(super) fn author(cluster: &Cluster) -> String {
+    given(cluster).unwrap_or_else(|| {
+        let mut name = format!("{}@{}", user(), host());
+        name.truncate(name.floor_char_boundary(SessionName::MAX_BYTES));
+        name
+    })
+}
+
+fn given(cluster: &Cluster) -> Option<String> {
+    Some(cluster.options.session_name.as_ref()?.as_str().to_owned())
+}
+
+fn host() -> String {
+    let system = rustix::system::uname();
+    system.nodename().to_string_lossy().into_owned()
 }
 
 /// Returns the user of this process. Services and containers often run without either variable.

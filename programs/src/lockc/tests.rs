@@ -128,7 +128,9 @@ async fn measure(kit: &impl Faults, round_trip: Duration, size: usize) -> Counts
     row("`top`", steps);
     let (steps, jobs) = count(read_jobs(&clerk, "")).await;
     let jobs = jobs.expect("answered").jobs;
-    let last = jobs.iter().map(|it| it.last_success.success.at);
+    let last = jobs
+        .iter()
+        .filter_map(|it| Some(it.last_success.as_ref()?.success.at));
     assert_eq!(Vec::from_iter(last), [1_000_000, 999_999, 999_998]);
     row("`jobs`", steps);
     let (steps, successes) = count(check::successes(&clerk, "job/0", |_| true)).await;

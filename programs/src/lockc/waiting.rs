@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::escape::escaped;
 use crate::exit::complain;
-use crate::phrases::HolderName;
+use crate::phrases::{HolderName, pause};
 use crate::platform::process_group;
 use crate::progress::Line;
 use lockservice::clerk::{Clerk, InspectError, Unavailable};
@@ -80,6 +80,15 @@ pub(super) async fn refusal(
     } else {
         " (-E chooses another)"
     };
+    format!("{}; exit code {exit}{hint}", why_held(clerk, names).await)
+}
+
+/// `jobs/nightly is held by deploy@web-3 for 12s`.
+///
+/// # Cancel safety
+///
+/// Safe.
+pub(super) async fn why_held(clerk: &Clerk, names: &[LockName]) -> String {
     let why = if let [name] = names {
         // The outcome is known, so the name of the holder is not worth a long wait.
         let shown = timeout(EVERY, clerk.show(name.as_str())).await;
@@ -89,7 +98,7 @@ pub(super) async fn refusal(
     } else {
         "were all held by others".to_owned()
     };
-    format!("{} {why}; exit code {exit}{hint}", listed(names))
+    format!("{} {why}", listed(names))
 }
 
 fn listed(names: &[LockName]) -> String {
@@ -110,7 +119,11 @@ fn waiting(name: &LockName, seen: Option<&LockInfo>, me: ClientPrefix, now: Syst
     };
     if let Some(held) = held_by(lock, now) {
         // Writing to a `String` cannot fail.
-        let _ = write!(text, ", {}", held.trim_start_matches("is "));
+        let _ = write!(
+            text,
+            ", {}",
+            held.trim_start_matches("is ").trim_start_matches("was ")
+        );
     }
     let ahead = lock.queue().take_while(|entry| entry.client != me).count();
     if ahead == lock.queue().count() && lock.omitted_waiters() > 0 {
@@ -127,6 +140,9 @@ fn held_by(lock: &LockInfo, now: SystemTime) -> Option<String> {
         return Some("is held by nobody, until `lockc unlock` frees it".to_owned());
     }
     let first = lock.holders().next()?;
+    if let Some(pause) = pause(first, now) {
+        return Some(format!("was paused by {pause}"));
+    }
     if first.is_left {
         let more = first.retained_for.unwrap_or_default().as_secs();
         let more = humantime::format_duration(Duration::from_secs(more));

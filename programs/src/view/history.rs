@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use super::locks::{ModeView, is_false};
-use lockservice::inspect::{EndedGrant, GrantEnd, History};
+use lockservice::inspect::{EndedGrant, GrantEnd, History, RunOutcome};
 use lockservice::types::{ClientAddress, LockName, SessionName};
 
 /// The JSON of `lockc history`.
@@ -41,6 +41,32 @@ pub(crate) struct GrantView<'a> {
     reason: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     broken_by: Option<&'a ClientAddress>,
+    #[serde(flatten)]
+    outcome: Option<OutcomeView>,
+    #[serde(skip_serializing_if = "is_false")]
+    is_job: bool,
+    #[serde(skip_serializing_if = "is_false")]
+    is_pause: bool,
+}
+
+/// How a run ended.
+#[derive(Debug, Serialize)]
+struct OutcomeView {
+    outcome: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    exit_code: Option<u8>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    signal: Option<u8>,
+}
+
+impl OutcomeView {
+    const fn new(outcome: RunOutcome) -> Self {
+        Self {
+            outcome: outcome.as_str(),
+            exit_code: outcome.exit_code(),
+            signal: outcome.signal(),
+        }
+    }
 }
 
 impl<'a> HistoryView<'a> {
@@ -71,6 +97,9 @@ impl<'a> GrantView<'a> {
             end: grant.end,
             reason: grant.reason.as_deref(),
             broken_by: grant.broken_by.as_ref(),
+            outcome: grant.outcome.map(OutcomeView::new),
+            is_job: grant.is_job,
+            is_pause: grant.is_pause,
         }
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use lockservice::inspect::{CycleEdge, LockInfo, LockMode, QueueEntryInfo, WaitGraph};
+use lockservice::internals::service::Pause;
 use lockservice::types::{ClientAddress, LockName, LockValue, NameError, SessionName, Token};
 
 /// A list of locks.
@@ -75,6 +76,16 @@ pub(crate) struct QueueEntryView {
     /// Whether the session has released the lock, which is still retained.
     #[serde(skip_serializing_if = "is_false")]
     is_left: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pause: Option<PauseView>,
+}
+
+/// What the value of a pause says.
+#[derive(Debug, Serialize)]
+struct PauseView {
+    /// In seconds since 1970.
+    since: u64,
+    reason: String,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde calls it so")]
@@ -129,6 +140,10 @@ impl QueueEntryView {
             inside: entry.inside.iter().map(|session| session.0).collect(),
             retained_seconds: entry.retained_for.map(in_seconds),
             is_left: entry.is_left,
+            pause: Pause::of(entry).map(|it| PauseView {
+                since: it.since.0,
+                reason: it.reason.to_owned(),
+            }),
         }
     }
 }

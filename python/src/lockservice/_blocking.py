@@ -182,6 +182,7 @@ def _holding(held: Held) -> Iterator[None]:
         yield
     except BaseException as error:
         if not is_collected_at_exit(error):
+            held._note_error(error)
             with LeavingBlock(error):
                 held._release()
         raise

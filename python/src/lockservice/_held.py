@@ -89,6 +89,11 @@ class BaseHeld:
             self._release_in_background()
             raise
 
+    def _note_error(self, error: BaseException) -> None:
+        """A job that is cancelled or interrupted, or whose program exits, counts as stopped."""
+        if not isinstance(error, Exception):
+            self._guard.note_stop()
+
     def _begin_release(self, has_succeeded: bool) -> _native.Call[object]:
         self._was_lost = self.lost
         return self._guard.release(has_succeeded)

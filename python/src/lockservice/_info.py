@@ -44,6 +44,10 @@ class EndedGrant:
 
     `waited` is in seconds. `contended` says whether others waited during the grant. A break has a
     `reason`, and the address of its client in `broken_by`.
+
+    A job or `lockc run` reports an `outcome`: `succeeded`, `failed`, `at_most`, `stopped` or
+    `lost`. A command that has failed also has its `exit_code` or `signal`. `is_job` says that the
+    run was that of a job, and `is_pause` that the grant was a pause.
     """
 
     name: str
@@ -58,6 +62,11 @@ class EndedGrant:
     end: str
     reason: Optional[str]
     broken_by: Optional[str]
+    outcome: Optional[str] = None
+    exit_code: Optional[int] = None
+    signal: Optional[int] = None
+    is_job: bool = False
+    is_pause: bool = False
 
 
 @dataclass(frozen=True)

@@ -288,6 +288,7 @@ async def _holding(held: Held, lease: float) -> AsyncIterator[None]:
         yield
     except BaseException as error:
         if not is_collected_at_exit(error):
+            held._note_error(error)
             await leave(error)
         raise
     await leave(None)

@@ -4,23 +4,31 @@ use std::time::{Duration, SystemTime};
 
 use super::due::DueRun;
 use super::options::CheckOptions;
+use super::read_jobs;
+use super::table::{paused_by, runs_since};
 use crate::escape::escaped;
 use crate::exit::{Exit, complain};
 use crate::lockc::successes::{ended_successes, retained_successes, when_and_by};
 use crate::lockc::{exit_after, print};
+use crate::phrases::{HolderName, ago, former_holder, run_end, stamp};
 use crate::records::Success;
+use crate::view::jobs::{Job, Jobs};
 use lockservice::clerk::{Clerk, InspectError};
+use lockservice::inspect::{EndedGrant, RunOutcome};
 use lockservice::internals::record::{prefix_of, prefixes_of};
 use lockservice::internals::service::{HistoryFilter, Records};
-use lockservice::types::UnixTime;
+use lockservice::types::{LockName, UnixTime};
 
 /// An exit code, and what to say after the name of the job.
 type Verdict = (Exit, String);
 
 pub(super) async fn check(clerk: &Clerk, options: &CheckOptions) -> Result<Exit, InspectError> {
-    let job = options.job.as_str();
-    let due = |once_per| DueRun::new(options, once_per, SystemTime::now());
-    let (exit, verdict) = match options.once_per.as_ref().map(due) {
+    let Some(name) = &options.job else {
+        return check_all(clerk).await;
+    };
+    let job = name.as_str();
+    let due = |once_per| DueRun::new(name, options, once_per, SystemTime::now());
+    let ((exit, mut verdict), successes) = match options.once_per.as_ref().map(due) {
         None => check_age(clerk, job, options.within.unwrap_or_default()).await?,
         Some(Ok(due)) => check_run(clerk, job, &due).await?,
         Some(Err(error)) => {
@@ -28,18 +36,98 @@ pub(super) async fn check(clerk: &Clerk, options: &CheckOptions) -> Result<Exit,
             return Ok(Exit::Usage);
         }
     };
+    // The verdict stands without its cause, which needs the right to look at the job's own lock.
+    if exit == Exit::No
+        && let Ok(cause) = cause(clerk, name, successes).await
+    {
+        verdict = format!("{verdict}; {cause}");
+    }
     let line = format!("{} {verdict}", escaped(job));
     Ok(exit_after(print(&line).await, exit))
 }
 
-async fn check_run(clerk: &Clerk, job: &str, due: &DueRun) -> Result<Verdict, InspectError> {
+/// Names each job whose last run has failed.
+async fn check_all(clerk: &Clerk) -> Result<Exit, InspectError> {
+    let view = read_jobs(clerk, "").await?;
+    let now = SystemTime::now();
+    let line = |job: &Job| {
+        Some(format!(
+            "{}: {}",
+            escaped(&job.name),
+            failure(job.failed_run()?, now)
+        ))
+    };
+    let failing: Vec<_> = view.jobs.iter().filter_map(line).collect();
+    let (exit, text) = if failing.is_empty() {
+        let since = view.runs_since.map_or_default(runs_since);
+        (Exit::Yes, format!("No job's last run has failed. {since}"))
+    } else {
+        (Exit::No, failing.join("\n"))
+    };
+    Ok(exit_after(print(&text).await, exit))
+}
+
+/// Says why a job with these `successes` has no newer one.
+async fn cause(
+    clerk: &Clerk,
+    name: &LockName,
+    successes: Vec<Success>,
+) -> Result<String, InspectError> {
+    let lock = clerk.show(name).await?;
+    let history = clerk
+        .filtered_history(name.as_str(), HistoryFilter::Jobs)
+        .await?;
+    let complete_since = history.complete_since;
+    // Of all names with this prefix, the job's own is the first.
+    let mut jobs = Jobs::new(name.as_str(), 1);
+    jobs.include(name.as_str());
+    jobs.extend(successes);
+    let job = jobs.view(&[lock], Some(history)).jobs.remove(0);
+    let now = SystemTime::now();
+    let running = job.running.first().map(|it| {
+        let since = it
+            .since
+            .map_or_default(|since| format!(", which began {}", ago(since, now)));
+        format!("it is still running, by {}{since}", HolderName(it))
+    });
+    let causes = [
+        paused_by(&job, now).map(|it| format!("it was paused by {it}")),
+        running,
+        job.failed_run().map(|it| failure(it, now)),
+    ];
+    let causes: Vec<_> = causes.into_iter().flatten().collect();
+    if causes.is_empty() {
+        let last = job.last_success.map(|it| UnixTime(it.success.at));
+        let since = last.unwrap_or_default().max(complete_since);
+        return Ok(format!("no run was seen since {}", stamp(since.time())));
+    }
+    Ok(causes.join("; "))
+}
+
+/// `its last run failed (exit 3) 5 minutes ago, by app@web-1`.
+fn failure(run: &EndedGrant, now: SystemTime) -> String {
+    let has_cause = run.outcome != Some(RunOutcome::Failed);
+    let cause = has_cause.then(|| format!(" ({})", run_end(run)));
+    let when = ago(run.until, now);
+    let by = former_holder(run);
+    format!(
+        "its last run failed{} {when}, by {by}",
+        cause.unwrap_or_default()
+    )
+}
+
+async fn check_run(
+    clerk: &Clerk,
+    job: &str,
+    due: &DueRun,
+) -> Result<(Verdict, Vec<Success>), InspectError> {
     let passes = |it: &Success| it.occasion(job).is_some_and(|it| due.is_met_by(&it));
     let successes = successes(clerk, job, passes).await?;
     let now = SystemTime::now();
     let start = humantime::format_rfc3339_seconds(due.start);
     let overdue = format!("is overdue: its run of {start} has no success");
     let best = successes.iter().max_by_key(|it| (passes(it), it.recency()));
-    Ok(match best {
+    let verdict = match best {
         Some(it) if passes(it) => (Exit::Yes, format!("succeeded {}", when_and_by(it, now))),
         // The name of the record shows a job that has another schedule or zone than this check.
         Some(it) => {
@@ -47,31 +135,37 @@ async fn check_run(clerk: &Clerk, job: &str, due: &DueRun) -> Result<Verdict, In
             (Exit::No, format!("{overdue}; the last record is {record}"))
         }
         None => (Exit::No, overdue),
-    })
+    };
+    Ok((verdict, successes))
 }
 
-async fn check_age(clerk: &Clerk, job: &str, within: Duration) -> Result<Verdict, InspectError> {
+async fn check_age(
+    clerk: &Clerk,
+    job: &str,
+    within: Duration,
+) -> Result<(Verdict, Vec<Success>), InspectError> {
     // The distance counts in both directions, or a success that a wrong clock has dated next year
     // would silence the alarm until then.
     let distance = |it: &Success| UnixTime::from(SystemTime::now()).0.abs_diff(it.at);
     let is_recent = |it: &Success| distance(it) <= within.as_secs();
     let successes = successes(clerk, job, is_recent).await?;
     let now = SystemTime::now();
-    Ok(match successes.into_iter().min_by_key(distance) {
-        Some(it) if is_recent(&it) => (Exit::Yes, format!("succeeded {}", when_and_by(&it, now))),
+    let verdict = match successes.iter().min_by_key(|it| distance(it)) {
+        Some(it) if is_recent(it) => (Exit::Yes, format!("succeeded {}", when_and_by(it, now))),
         Some(it) if UnixTime(it.at).time() > now => {
             let verdict = "has a success that is dated in the future: check the clocks";
             (Exit::No, verdict.to_owned())
         }
         Some(it) => {
-            let last = when_and_by(&it, now);
+            let last = when_and_by(it, now);
             (Exit::No, format!("is overdue: it last succeeded {last}"))
         }
         None => {
             let verdict = "has no success that the servers remember";
             (Exit::No, verdict.to_owned())
         }
-    })
+    };
+    Ok((verdict, successes))
 }
 
 /// The successes of `job`, as far as they matter. The newest record usually `passes`. Only if it

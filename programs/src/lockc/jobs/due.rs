@@ -11,7 +11,7 @@ use crate::lockc::schedule::{Period, Schedule};
 use crate::lockc::zone;
 use lockservice::internals::clerk::{Occasion, Remember};
 use lockservice::internals::record::KeyOrPeriod;
-use lockservice::types::UnixTime;
+use lockservice::types::{LockName, UnixTime};
 
 /// The last run whose grace has ended.
 #[derive(Debug)]
@@ -29,6 +29,7 @@ enum Periods {
 
 impl DueRun {
     pub(super) fn new(
+        job: &LockName,
         options: &CheckOptions,
         once_per: &OncePer,
         now: SystemTime,
@@ -39,7 +40,7 @@ impl DueRun {
             (OncePer::Duration(_), Some(_)) => return Err(OccurrenceError::ZoneWithoutSchedule),
             (&OncePer::Duration(length), None) => {
                 let occasion = Occasion::Period(length);
-                let record = occasion.record(&options.job, Remember::Default, time)?;
+                let record = occasion.record(job, Remember::Default, time)?;
                 let start = record.period.map(|start| UnixTime(start).time());
                 (Periods::Equal(length), start)
             }
@@ -98,8 +99,10 @@ mod tests {
     #[test]
     fn a_weekday_job_is_due_after_its_grace_and_no_other_record_stands_in() {
         let once_per = OncePer::parse("0 3 * * MON-FRI").expect("a schedule");
+        let job = "job".parse().expect("a name");
         let options = CheckOptions {
-            job: "job".parse().expect("a name"),
+            job: None,
+            failing: false,
             once_per: None,
             time_zone: zone::named("Europe/Berlin").ok(),
             grace: Some(Duration::from_hours(1)),
@@ -116,7 +119,7 @@ mod tests {
             ("11T09:00", "08T01:00", false),
         ] {
             let time = humantime::parse_rfc3339(&format!("2021-04-{now}:00Z")).expect("a time");
-            let due = DueRun::new(&options, &once_per, time).expect("a run");
+            let due = DueRun::new(&job, &options, &once_per, time).expect("a run");
             let key = format!("2021-04-{recorded}:00.000Z");
             assert_eq!(
                 due.is_met_by(&KeyOrPeriod::Key { key }),

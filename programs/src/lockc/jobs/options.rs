@@ -10,13 +10,18 @@ use crate::lockc::once_per::OncePer;
 use crate::lockc::zone;
 use crate::options;
 use crate::view::locks::prefix;
-use lockservice::types::LockName;
+use lockservice::internals::record::possible_jobs;
+use lockservice::internals::service::Pause;
+use lockservice::types::{LockName, Retention};
 
 const EXAMPLES: &str = "\
 Examples:
   lockc jobs --prefix reports/
   lockc jobs check reports/daily --once-per '0 3 * * *' --time-zone Europe/Berlin --grace 1h
   lockc jobs check reports/hourly --within 90m
+  lockc jobs check --failing
+  lockc jobs pause reports/daily --reason 'new schema'
+  lockc jobs resume reports/daily
   lockc jobs export > records.new && mv records.new \"records-$(date +%s).json\"
   lockc jobs import records-1798761600.json
   lockc jobs import backup-1798761600.json --locks
@@ -31,7 +36,13 @@ Print JSON
 \"queue\" } ] }. \"last_success\" also has \"key\", or \"period\" (its start) and \
 \"period_seconds\"; \"session_name\" or else \"address\", if known; and \"retained_seconds\" until \
 the record ends. Times are in seconds since 1970. \"running\" and \"queue\" list sessions, as \
-\"holders\" of `ls` does. A job that `lockc lock` has paused has \"paused\": true";
+\"holders\" of `ls` does. A paused job has \"paused\": true, and unless `lockc lock` has \
+paused it, the holder \"paused_by\".
+
+\"last_run\" is a grant, as `history` prints it. The run has failed unless its \"outcome\" is \
+\"succeeded\". Runs before \"runs_since\" may be missing.
+
+\"without_success\" is a second list beside \"jobs\", of those that have no \"last_success\"";
 
 /// The options of `lockc jobs`.
 #[derive(Debug, Args)]
@@ -51,13 +62,34 @@ pub(in crate::lockc) struct JobsOptions {
 pub(super) enum JobsCommand {
     /// Check that a job has succeeded on schedule, or recently
     ///
-    /// Prints the success. Exit code 0 if there is one, by this machine's clock; 1 if not; 69 if no
-    /// server answered; 77 without the right to `look` at the records.
+    /// Prints the success, or why there is none: the job is paused, has failed or is still running,
+    /// or no run was seen. Exit code 0 if there is a success, by this machine's clock; 1 if not; 69
+    /// if no server answered; 77 without the right to `look` at the records.
     ///
     /// A success whose record has ended counts while the history has it, which a restart of the
     /// servers can end. To rule out a false alarm, let the job `--remember` for at least a period
     /// and the grace, or for the time of `--within`.
     Check(CheckOptions),
+    /// Keep a job from running, or anybody from taking a lock, until `resume`
+    ///
+    /// It queues like any holder, so it first waits for the runs that have begun or wait. The pause
+    /// outlasts this command, failovers and the restart of a cluster.
+    ///
+    /// Exit code 0; 1 if the name is paused already, or was held for longer than --wait; 69 if no
+    /// server answered, or one is too old for a pause without --for; 77 without the right to
+    /// `lock`.
+    Pause(PauseOptions),
+    /// End a pause
+    ///
+    /// It also frees an unowned lock, such as that of `lockd restore --pause`. It never ends a run,
+    /// or the retention of `--at-least`.
+    ///
+    /// Exit code 0; 1 if the name is not paused; 69 if no server answered; 77 without the rights to
+    /// `look` and `break`, or for an unowned lock, to `look` and `lock`.
+    Resume {
+        /// The name of the job or lock
+        name: LockName,
+    },
     /// Print the records of all jobs as JSON, for `import`
     ///
     /// If the servers fail meanwhile, it prints nothing. `lockc backup` saves the locks too.
@@ -85,6 +117,64 @@ pub(super) enum JobsCommand {
     Import(ImportOptions),
 }
 
+/// The options of `lockc jobs pause`.
+#[derive(Debug, Args)]
+pub(super) struct PauseOptions {
+    /// The name of the job or lock
+    #[arg(value_parser = pausable)]
+    pub(super) name: LockName,
+    /// Why, for those who find it paused: up to 900 bytes
+    #[arg(long, value_name = "TEXT", value_parser = reason)]
+    pub(super) reason: String,
+    /// End the pause by itself after this time, at most a day
+    #[arg(
+        long = "for",
+        value_name = "DURATION",
+        value_parser = pause_time,
+        allow_hyphen_values = true
+    )]
+    pub(super) time: Option<Duration>,
+    /// Fail if the pause cannot begin within this time; default: no limit
+    #[arg(
+        short,
+        long,
+        value_name = "DURATION",
+        value_parser = options::span,
+        allow_hyphen_values = true
+    )]
+    pub(super) wait: Option<Duration>,
+}
+
+/// A retained lock with the name of a record would count as a success.
+fn pausable(text: &str) -> Result<LockName, String> {
+    let name = text.parse::<LockName>().map_err(|it| it.to_string())?;
+    if let Some(job) = possible_jobs(&name).next() {
+        return Err(format!(
+            "this is the name of a record: pause its job, `{job}`"
+        ));
+    }
+    Ok(name)
+}
+
+fn reason(text: &str) -> Result<String, String> {
+    let most = Pause::MAX_REASON_BYTES;
+    match text.trim() {
+        "" => Err("the reason must not be empty".to_owned()),
+        text if text.len() > most => Err(format!(
+            "the reason must be at most {most} bytes, but has {}",
+            text.len()
+        )),
+        text => Ok(text.to_owned()),
+    }
+}
+
+fn pause_time(text: &str) -> Result<Duration, String> {
+    let time = options::span(text).map_err(|it| it.to_string())?;
+    let problem = "it must be from a second to a day; without --for, a pause lasts until `resume`";
+    let is_valid = (Duration::from_secs(1)..=Retention::MAX).contains(&time);
+    is_valid.then_some(time).ok_or_else(|| problem.to_owned())
+}
+
 /// The options of `lockc jobs import`.
 #[derive(Debug, Args)]
 pub(super) struct ImportOptions {
@@ -106,8 +196,15 @@ pub(super) struct ImportOptions {
 #[derive(Debug, Args)]
 pub(super) struct CheckOptions {
     /// The name of the job
-    #[arg(value_name = "NAME")]
-    pub(super) job: LockName,
+    #[arg(value_name = "NAME", required_unless_present = "failing")]
+    pub(super) job: Option<LockName>,
+    /// Instead of NAME: print each job whose last run has failed, and exit with 1 if there is one
+    ///
+    /// A run also fails if it is stopped, reaches --at-most, or loses its lock. The servers keep
+    /// the runs in memory, so a restart of all of them ends the alarm. It does not notice a job
+    /// that nobody starts, nor one that this client may not `look` at.
+    #[arg(long, conflicts_with_all = ["job", "once_per", "time_zone", "grace", "within"])]
+    pub(super) failing: bool,
     /// The job's schedule or period, as `lockc run` has it: the last due run must have succeeded
     ///
     /// The success of a later run counts too, but that of an earlier run does not.
@@ -140,7 +237,7 @@ pub(super) struct CheckOptions {
         value_name = "DURATION",
         value_parser = options::span,
         allow_hyphen_values = true,
-        required_unless_present = "once_per",
+        required_unless_present_any = ["once_per", "failing"],
         conflicts_with_all = ["once_per", "time_zone", "grace"]
     )]
     pub(super) within: Option<Duration>,

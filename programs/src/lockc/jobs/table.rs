@@ -3,29 +3,31 @@
 use std::time::SystemTime;
 
 use crate::escape::escaped;
-use crate::phrases::{HolderName, roughly};
-use crate::view::jobs::Job;
+use crate::phrases::{HolderName, ago, pause, run_end, stamp};
+use crate::view::jobs::{Job, JobsView};
 use crate::view::table::{Column, table};
 use lockservice::inspect::QueueEntryInfo;
 use lockservice::internals::record::KeyOrPeriod;
 use lockservice::types::UnixTime;
 
 /// Returns a table with a row for each job, for a terminal with `width` columns.
-pub(super) fn jobs_table(jobs: &[Job], now: SystemTime, width: Option<usize>) -> String {
+pub(super) fn jobs_table(view: &JobsView, now: SystemTime, width: Option<usize>) -> String {
+    let jobs = &view.jobs;
+    let or_dash = |cell: Option<String>| cell.unwrap_or_else(|| "-".to_owned());
     let row = |job: &Job| {
-        let success = &job.last_success.success;
-        let age = now.duration_since(UnixTime(success.at).time());
+        let last = job.last_success.as_ref();
         [
             escaped(&job.name).to_string(),
-            format!("{} ago", roughly(age.unwrap_or_default())),
-            escaped(success.by().unwrap_or("-")).to_string(),
-            occasion(&job.last_success.occasion),
-            if job.paused {
-                "(paused)".to_owned()
-            } else {
-                sessions(&job.running, job.running.len() as u64)
+            or_dash(last.map(|it| ago(UnixTime(it.success.at), now))),
+            or_dash(last.and_then(|it| Some(escaped(it.success.by()?).to_string()))),
+            or_dash(last.map(|it| occasion(&it.occasion))),
+            match (job.failed_run(), &job.last_run) {
+                (Some(run), _) => format!("{}, {}", run_end(run), ago(run.until, now)),
+                (None, run) => or_dash(run.as_ref().map(|_| "ok".to_owned())),
             },
+            sessions(&job.running, job.running.len() as u64),
             sessions(&job.queue, job.waiters),
+            paused_by(job, now).unwrap_or_default(),
         ]
     };
     let columns = [
@@ -33,14 +35,32 @@ pub(super) fn jobs_table(jobs: &[Job], now: SystemTime, width: Option<usize>) ->
         Column::Whole("LAST SUCCESS"),
         Column::Shrinks("BY"),
         Column::Shrinks("FOR"),
+        Column::Shrinks("LAST RUN"),
         Column::Shrinks("RUNNING"),
         Column::Shrinks("WAITING"),
+        Column::Optional("PAUSED"),
     ];
     let mut text = table(&columns, jobs.iter().map(row).collect(), width);
     if jobs.iter().any(|it| it.paused) {
-        text.push_str("\n\nA paused job does not run until `lockc unlock JOB` resumes it.");
+        text.push_str("\n\nA paused job does not run until `lockc jobs resume JOB`.");
+    }
+    if let Some(since) = view.runs_since
+        && jobs.iter().any(|it| it.last_run.is_none())
+    {
+        text.extend(["\n\n", &runs_since(since)]);
     }
     text
+}
+
+/// Who has paused the job, when and why; none if it is not paused.
+pub(super) fn paused_by(job: &Job, now: SystemTime) -> Option<String> {
+    let author = job.paused_by.as_ref().and_then(|it| pause(it, now));
+    author.or_else(|| job.paused.then(|| "an unowned lock".to_owned()))
+}
+
+pub(super) fn runs_since(since: UnixTime) -> String {
+    let since = stamp(since.time());
+    format!("Runs before {since} may be missing: the servers keep them only in memory.")
 }
 
 /// `v42`, or `1h from 2031-04-05T01:00:00Z`.

@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::view::is_forever;
 use crate::escape::escaped;
 use crate::lockc::successes::{ended_successes, retained_successes, when_and_by};
-use crate::phrases::{roughly, stamp};
+use crate::phrases::{former_holder, roughly, stamp};
 use crate::records::Success;
 use crate::view::history::HistoryView;
 use crate::view::locks::WhyView;
@@ -115,18 +115,16 @@ pub(super) fn history_text(history: &History, width: Option<usize>) -> String {
 
 fn grants_table(grants: &[EndedGrant], width: Option<usize>) -> String {
     let row = |grant: &EndedGrant| {
-        let holder = match &grant.session_name {
-            Some(name) => escaped(name.as_str()).to_string(),
-            None => format!("{}/{}", grant.client, grant.session),
-        };
+        let of_pause = || if grant.is_pause { "(pause)" } else { "" }.to_owned();
         [
             stamp(grant.until.time()).replace(" UTC", ""),
             escaped(grant.name.as_str()).to_string(),
-            holder,
+            former_holder(grant),
             grant.token.to_string(),
             grant.waited.map_or_else(|| "-".to_owned(), span),
             span(grant.held()),
             grant.end.to_string(),
+            grant.outcome.map_or_else(of_pause, |it| it.to_string()),
             escaped(grant.reason.as_deref().unwrap_or_default()).to_string(),
         ]
     };
@@ -138,6 +136,7 @@ fn grants_table(grants: &[EndedGrant], width: Option<usize>) -> String {
         Column::Whole("WAITED"),
         Column::Whole("HELD"),
         Column::Whole("END"),
+        Column::Optional("OUTCOME"),
         Column::Optional("REASON"),
     ];
     table(&columns, grants.iter().map(row).collect(), width)

@@ -7,9 +7,10 @@ use std::fmt::Write as _;
 use std::time::{Duration, SystemTime};
 
 use crate::escape::escaped;
-use crate::phrases::{HolderName, roughly, stamp};
+use crate::phrases::{HolderName, pause, roughly, stamp};
 use crate::view::table::{Column, table};
 use lockservice::inspect::{LockInfo, LockMode, QueueEntryInfo};
+use lockservice::internals::service::Pause;
 use lockservice::internals::types::Lifetime;
 use lockservice::types::{ClientAddress, Token, UnixTime};
 
@@ -129,7 +130,7 @@ pub(super) fn show_text(lock: &LockInfo, now: SystemTime, width: Option<usize>) 
 }
 
 /// Describes a lock in one line. `now` is the time here.
-pub(super) fn headline(lock: &LockInfo, now: SystemTime) -> String {
+pub(in crate::lockc) fn headline(lock: &LockInfo, now: SystemTime) -> String {
     let name = escaped(lock.name.as_str());
     let waiters = match lock.waiters {
         0 => "nobody waits".to_owned(),
@@ -147,6 +148,9 @@ pub(super) fn headline(lock: &LockInfo, now: SystemTime) -> String {
     match &lock.holders().collect::<Vec<_>>()[..] {
         _ if lock.is_unowned => format!("{name} is held, but by nobody; {waiters}"),
         [] => format!("{name} is free"),
+        [sole] if let Some(pause) = pause(sole, now) => {
+            format!("{name} was paused by {pause}; {waiters}")
+        }
         [sole] => format!("{name} is held by {}; {usage}{waiters}", holder(sole, now)),
         all => format!(
             "{name} is held by {at_least}{} holders; {usage}{waiters}",
@@ -231,7 +235,7 @@ fn retention(entry: &QueueEntryInfo) -> String {
     }
 }
 
-/// Whether a retention is that of a record which never ends.
+/// Whether a retention is that of a record or a pause which never ends.
 pub(super) fn is_forever(left: Duration) -> bool {
     left == Lifetime::FOREVER.duration()
 }
@@ -248,6 +252,9 @@ fn token(entry: &QueueEntryInfo) -> String {
 }
 
 fn value(entry: &QueueEntryInfo) -> String {
+    if let Some(Pause { since, reason, .. }) = Pause::of(entry) {
+        return format!("paused: {} ({})", escaped(reason), stamp(since.time()));
+    }
     escaped(entry.value.as_deref().unwrap_or_default()).to_string()
 }
 

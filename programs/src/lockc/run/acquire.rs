@@ -10,6 +10,8 @@ use lockservice::clerk::{
     AcquireError, AnyRequest, Clerk, LockGuard, LockRequest, Once, OnceError, OnceGuard,
     OnceRequest,
 };
+use lockservice::inspect::RunOutcome;
+use lockservice::internals::service::RunNote;
 use lockservice::internals::types::Lifetime;
 
 /// A request that can be repeated.
@@ -31,6 +33,12 @@ impl Hold {
             Self::Lock(guard) => guard,
             Self::Job(job, _) => job,
         }
+    }
+
+    /// Sets what the history shows of this run, unless the lock is lost before it ends.
+    pub(super) fn set_outcome(&self, outcome: RunOutcome) {
+        let is_job = matches!(self, Self::Job(..));
+        self.guard().set_run(RunNote { outcome, is_job });
     }
 }
 
@@ -89,7 +97,7 @@ impl Wanted {
         time: QueueTime,
     ) -> Result<Option<Once<Hold>>, AcquireError> {
         let guard = match self {
-            Self::One(request) => one(request.clone(), time).await?,
+            Self::One(request) => time.acquire(request.clone()).await?,
             Self::Any(request) => any(request.clone(), time).await?,
             Self::Once(request, lifetime) => {
                 let due = |job| Once::Due(Hold::Job(job, *lifetime));
@@ -102,14 +110,6 @@ impl Wanted {
             }
         };
         Ok(guard.map(|guard| Once::Due(Hold::Lock(guard))))
-    }
-}
-
-async fn one(request: LockRequest, time: QueueTime) -> Result<Option<LockGuard>, AcquireError> {
-    match time {
-        QueueTime::Zero => Ok(request.try_acquire().await?.acquired()),
-        QueueTime::AtMost(left) => request.queue_timeout(left).acquire().await.map(Some),
-        QueueTime::Unlimited => request.acquire().await.map(Some),
     }
 }
 

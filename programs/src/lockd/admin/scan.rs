@@ -19,7 +19,7 @@ use lockservice::internals::service::{HistoryFilter, Records, Search, sort_locks
 /// The maximum number of locks that are searched for deadlocks and for the longest queues.
 pub(super) const MAX_LOCKS_SEARCHED: usize = 20_000;
 
-/// The maximum number of grants that are searched for ended records: a history of the default size.
+/// The maximum number of grants that are searched for jobs: a history of the default size.
 const MAX_GRANTS_SEARCHED: usize = 30_000;
 
 /// How long the locks are read, and then the history. 2 s: both fit into the time of an answer.
@@ -66,10 +66,7 @@ pub(super) async fn jobs(observer: &Observer, prefix: &str) -> Result<JobsView, 
     let scope = scope(None, prefix.to_owned());
     let history = observer.history(scope, HistoryFilter::Jobs, MAX_GRANTS_SEARCHED);
     let history = timeout(SCAN_TIME, history).await.ok().and_then(Result::ok);
-    let is_truncated = found.is_truncated || history.as_ref().is_none_or(|it| it.is_truncated);
-    let grants = history.into_iter().flat_map(|it| it.grants);
-    jobs.extend(grants.filter_map(Success::ended));
-    let mut view = jobs.view(&found.locks);
-    view.truncated |= is_truncated;
+    let mut view = jobs.view(&found.locks, history);
+    view.truncated |= found.is_truncated;
     Ok(view)
 }

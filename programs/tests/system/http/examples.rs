@@ -380,11 +380,12 @@ async fn the_job_of_the_docs_runs_until_it_has_succeeded_also_through_outages() 
     ];
     let failing = scripted_proxy(&api, outages).await;
     let loses_lock = r#"curl -fs -H "$session" -d name=reports/hourly $url/v1/locks/release"#;
-    for (urls, report, code, output) in [
-        (api.urls(), "sh -c 'echo failed; exit 3'", 3, "failed\n"),
-        (api.urls(), loses_lock, 1, ""),
-        (failing, "echo ran", 0, "ran\n"),
-        (api.urls(), "echo again", 0, ""),
+    for (urls, report, code, output, outcome) in [
+        (api.urls(), "sh -c 'echo no; exit 3'", 3, "no\n", "failed"),
+        (api.urls(), "sh -c 'exit 137'", 137, "", "at_most"),
+        (api.urls(), loses_lock, 1, "", ""),
+        (failing, "echo ran", 0, "ran\n", "succeeded"),
+        (api.urls(), "echo again", 0, "", "succeeded"),
     ] {
         let recipe = recipe.replace("./report", report);
         let script = at_first_url(&recipe);
@@ -392,6 +393,10 @@ async fn the_job_of_the_docs_runs_until_it_has_succeeded_also_through_outages() 
         assert_eq!((status, &*out), (code, output), "{err}");
         let (_, lock) = api.ask(0, "GET /v1/lock?name=reports/hourly", "", "").await;
         assert_eq!(lock["state"], "free");
+        let (_, history) = api.ask(0, "GET /v1/history", "", "").await;
+        let last = history["grants"].as_array().and_then(|it| it.last());
+        let reported = last.expect("a grant")["outcome"].as_str();
+        assert_eq!(reported.unwrap_or_default(), outcome, "{report}");
     }
 }
 

@@ -321,3 +321,34 @@ async fn a_bad_parameter_is_named() {
     refuses(RECORD, "once=k", "token").await;
     refuses(RECORD, "token=1", "once").await;
 }
+
+#[tokio::test]
+async fn the_outcome_of_a_release_or_a_close_is_in_the_history_of_the_next_leader() {
+    for group in [Group::pair(), Group::cluster()] {
+        let api = Api::start(group).await;
+        let outcomes = ["failed", "at_most", "stopped", "lost"];
+        let ends = [
+            ("POST /v1/locks/release", "name=job"),
+            ("DELETE /v1/sessions", ""),
+        ];
+        for (outcome, (line, form)) in outcomes.into_iter().zip(ends.into_iter().cycle()) {
+            let session = api.open(0, "").await;
+            api.acquire(0, &session, KEY).await;
+            for (value, status) in [("oops", 400), (outcome, 204)] {
+                assert_eq!(show(&api, "job").await["state"], "owned");
+                let headers = format!("Lock-Session: {session}\r\nLock-Outcome: {value}\r\n");
+                let answer = api.send(1, line, &headers, form).await.expect("it answers");
+                assert_eq!(answer.status, status, "{answer:?}");
+                assert_eq!(answer.body.contains("`Lock-Outcome`"), status == 400);
+            }
+        }
+        api.group.signal(0, Signal::KILL);
+        let (_, history) = api.ask(1, "GET /v1/history", "", "").await;
+        let grants = history["grants"].as_array().expect("a list");
+        assert!(grants.iter().all(|it| it["is_job"] == true));
+        assert_eq!(
+            Vec::from_iter(grants.iter().map(|it| &it["outcome"])),
+            outcomes
+        );
+    }
+}

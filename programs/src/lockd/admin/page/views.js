@@ -44,9 +44,21 @@ const micros = (us) => (us < 1000 ? `${us.toFixed(0)} us` : `${(us / 1000).toFix
 const who = (entry) => entry.session_name ?? `${entry.client}/${entry.session}`;
 const FOREVER = 36500 * 86400; // the `retained_seconds` of a record that never ends
 const timeLeft = (seconds) => (seconds === FOREVER ? " forever" : `, ${span(seconds)} left`);
-const retention = (entry) => (
-  entry?.is_left ? `retained${timeLeft(entry.retained_seconds)}` : undefined
-);
+const retention = (entry) => {
+  if (entry?.pause) return "paused";
+  return entry?.is_left ? `retained${timeLeft(entry.retained_seconds)}` : undefined;
+};
+// When and why the holder `entry` has paused its lock.
+const pauseText = ({ pause, retained_seconds: seconds }) => {
+  const left = seconds === FOREVER ? "" : timeLeft(seconds);
+  return `${since(pause.since)} ago${left}: ${pause.reason}`;
+};
+const valueOf = (entry) => (entry.pause ? `paused ${pauseText(entry)}` : entry.value);
+// How the run under a grant has ended, if its holder has reported that.
+const outcomeOf = ({ outcome, exit_code: code, signal }) => {
+  if (code != null) return `exit ${code}`;
+  return signal == null ? outcome : `signal ${signal}`;
+};
 const mode = (entry) => {
   if (entry.mode !== "permits") return entry.mode;
   return `pool of ${entry.permits}${entry.weight ? `, weight ${entry.weight}` : ""}`;
@@ -173,7 +185,7 @@ export const showLocks = ({ locks, truncated } = { locks: [] }) => {
     const more = others.length ? ` and ${count} more` : "";
     const holder = first ? who(first) + more : prose("unowned, until `lockc unlock`");
     return keyed(lock.name, lockRow([
-      opener(lock.name), lock.waiters, holder, first?.value && abridged(first.value),
+      opener(lock.name), lock.waiters, holder, first?.value && abridged(valueOf(first)),
       usage(lock.holders, isPartial) ?? first?.mode, since(first?.since), first?.token,
     ], isDeadlocked(lock), first));
   }));
@@ -201,23 +213,38 @@ export const showFilter = (prefix) => {
   }
 };
 
+const hasFailed = ({ last_run: run }) => Boolean(run) && run.outcome !== "succeeded";
+
+const lastRun = (job) => {
+  const run = job.last_run;
+  return hasFailed(job) ? `${outcomeOf(run) ?? run.end}, ${since(run.until)} ago` : run && "ok";
+};
+
+const pausedBy = ({ paused, paused_by: grant }) => {
+  if (grant) return `${who(grant)} ${abridged(pauseText(grant))}`;
+  return paused ? "an unowned lock" : undefined;
+};
+
 export const showJobs = (answer) => {
-  const { jobs = [], truncated } = answer ?? {};
-  const partial = "Jobs or their last successes may be missing. Enter a name prefix above, or " +
-    "run `lockc jobs`.";
-  const paused = "A paused job does not run until `lockc unlock JOB` resumes it.";
+  const { without_success: others = [], runs_since: runsSince, truncated } = answer ?? {};
+  const jobs = [...answer?.jobs ?? [], ...others].sort((a, b) => (a.name < b.name ? -1 : 1));
+  const partial = "Jobs, or their last successes or runs, may be missing. Enter a name prefix " +
+    "above, or run `lockc jobs`.";
+  const paused = "A paused job does not run until `lockc jobs resume JOB`.";
+  const forgotten = runsSince != null && jobs.some((it) => !it.last_run) &&
+    `Runs before ${date(runsSince)} may be missing: the servers keep them only in memory.`;
   byId("jobs").hidden = Boolean(answer) && !jobs.length && !truncated;
-  const notes = [truncated && partial, jobs.some((it) => it.paused) && paused];
+  const notes = [truncated && partial, jobs.some((it) => it.paused) && paused, forgotten];
   announce(noteOf("jobs"), notes.filter(Boolean).join(" "));
   showRows("jobs", jobs.map((job) => {
     const success = job.last_success;
     const made = row([
-      opener(job.name), `${since(success.at)} ago`, success.session_name ?? success.address,
-      occasion(success), sessions(job.running, job.running.length),
-      sessions(job.queue, job.waiters),
-    ], job.paused && "degraded");
+      opener(job.name), success && `${since(success.at)} ago`,
+      success?.session_name ?? success?.address, success && occasion(success), lastRun(job),
+      sessions(job.running, job.running.length), sessions(job.queue, job.waiters), pausedBy(job),
+    ], (job.paused || hasFailed(job)) && "degraded");
     if (job.paused) mark(made.cells[0], "paused");
-    made.cells[1].title = date(success.at);
+    if (success) made.cells[1].title = date(success.at);
     return keyed(job.name, made);
   }));
 };
@@ -225,7 +252,7 @@ export const showJobs = (answer) => {
 // What the rows of a lock leave out.
 const lockNotes = ({ state, truncated, waiters, queue }) => {
   const unowned = "It has no owner and no lease, as after `lockc lock`. If a job has this name, " +
-    "it is paused until `lockc unlock LOCK` frees the lock.";
+    "it is paused until `lockc jobs resume LOCK` frees the lock.";
   const missing = waiters > queue.length
     ? `Only the first ${queue.length} of ${waiters} waiters are shown.`
     : "Some holders may not be shown.";
@@ -245,7 +272,7 @@ export const showLock = (name, lock) => {
   const edges = cycles.flat().filter((it) => it.waits_for === name);
   const key = (it) => it.token ?? `${it.client}/${it.session}/${it.since}`;
   const entry = (place) => (it, index) => keyed(key(it), lockRow([
-    place ?? `waits, ${index + 1}`, who(it), it.address, it.value, mode(it), since(it.since),
+    place ?? `waits, ${index + 1}`, who(it), it.address, valueOf(it), mode(it), since(it.since),
     it.token,
   ], edges.some((edge) => (place ? edge.token === it.token : edge.session === it.session)), it));
   const rows = [...lock.holders.map(entry("holds")), ...lock.queue.map(entry())];
@@ -267,12 +294,18 @@ const track = (grant, start, end) => {
 };
 
 // Only the open lock's table has the whole reason.
-const howEnded = ({ end, broken_by: by, reason }, isWhole) => {
+const howEnded = (grant, isWhole) => {
+  const { end, broken_by: by, reason } = grant;
+  const kind = grant.is_pause ? "pause" : outcomeOf(grant);
   const why = reason ? `: ${isWhole ? reason : abridged(reason)}` : "";
-  const text = end.replace("_", " ") + (by ? ` by ${by}` : "") + why;
+  const text = end.replace("_", " ") + (by ? ` by ${by}` : "") + (kind ? ` (${kind})` : "") + why;
   const className = reason ? "reason" : "";
   return Object.assign(document.createElement("div"), { className, textContent: escaped(text) });
 };
+
+const isTroubled = ({ end, outcome = "succeeded", is_pause: isPause }) => (
+  outcome !== "succeeded" || (["expired", "broken"].includes(end) && !isPause)
+);
 
 const historyNote = ({ grants, complete_since: complete, truncated }) => {
   const legend = "Dotted line: waiting. Bar: holding.";
@@ -294,7 +327,7 @@ export const showHistory = (id, history) => {
   showRows(id, grants.toReversed().map((it) => keyed(`${it.token} ${it.name}`, row([
     opener(it.name), who(it), track(it, start, end), span(it.waited_seconds), span(it.held_seconds),
     date(it.until), howEnded(it, id === "lock-history"),
-  ], ["expired", "broken"].includes(it.end) && "degraded"))));
+  ], isTroubled(it) && "degraded"))));
 };
 
 // Names the holders, as the table of locks does: a waiter may be a process inside the holder.

@@ -5,6 +5,8 @@ mod any;
 mod entrypoint;
 mod help;
 mod once;
+mod outcomes;
+mod pauses;
 mod records;
 #[cfg(target_os = "linux")]
 mod remember;
@@ -53,6 +55,14 @@ async fn on_both_engines(test: impl AsyncFn(Group)) {
         test(group).await;
     };
     join(run(Group::pair()), run(Group::cluster())).await;
+}
+
+async fn output(group: &Group, script: &str) -> String {
+    group.script(script).await.expect(0, "")
+}
+
+async fn json_of(group: &Group, script: &str) -> Value {
+    serde_json::from_str(&output(group, script).await).expect("JSON")
 }
 
 /// How a script ended.

@@ -10,7 +10,7 @@ use lockservice::types::UnixTime;
 use rustix::process::getuid;
 use serde_json::{Value, json};
 
-use super::{Ended, on_both_engines, recipe};
+use super::{Ended, json_of, on_both_engines, output, recipe};
 use crate::support::group::{Group, TIMEOUT};
 use crate::support::lockc::Lockc;
 
@@ -32,14 +32,6 @@ fn save(group: &Group, at: u64, records: impl IntoIterator<Item = Value>) -> Str
     let text = format!("{file:#}");
     fs::write(group.path().join("saved.json"), &text).expect("a file");
     text
-}
-
-async fn output(group: &Group, script: &str) -> String {
-    group.script(script).await.expect(0, "")
-}
-
-async fn json_of(group: &Group, script: &str) -> Value {
-    serde_json::from_str(&output(group, script).await).expect("JSON")
 }
 
 #[tokio::test]
@@ -64,10 +56,10 @@ async fn a_row_has_the_last_success_of_a_job_and_who_runs_and_waits() {
         let waiting = start("eve");
         group.has_waiters("db/a", 1).await;
 
-        let table = "lockc jobs --prefix db/ | sed -E 's/[0-9]+ seconds? ago/now/; s/  +/|/g'";
-        let expected = "JOB|LAST SUCCESS|BY|FOR|RUNNING|WAITING\n\
-                        db/a|now|ann|v10|bob|eve\n\
-                        db/b|now|ann|1h from 1970-01-01T02:00:00Z|-|-\n";
+        let table = "lockc jobs --prefix db/ | sed -E 's/[0-9]+ seconds? ago/now/g; s/  +/|/g'";
+        let expected = "JOB|LAST SUCCESS|BY|FOR|LAST RUN|RUNNING|WAITING\n\
+                        db/a|now|ann|v10|exit 1, now|bob|eve\n\
+                        db/b|now|ann|1h from 1970-01-01T02:00:00Z|ok|-|-\n";
         assert_eq!(output(&group, table).await, expected);
         let printed = json_of(&group, "lockc jobs --json --prefix db/").await;
         for listed in [printed, group.json(1, "/api/v1/jobs?prefix=db/").await] {
@@ -81,13 +73,13 @@ async fn a_row_has_the_last_success_of_a_job_and_who_runs_and_waits() {
         }
         output(&group, "lockc lock other").await;
         let paused = output(&group, &table.replace("db/", "other")).await;
-        let expected = "|k|(paused)|-\n\n\
-                        A paused job does not run until `lockc unlock JOB` resumes it.\n";
+        let expected = "|k|ok|-|-|an unowned lock\n\n\
+                        A paused job does not run until `lockc jobs resume JOB`.\n";
         assert!(paused.ends_with(expected), "{paused}");
         let printed = json_of(&group, "lockc jobs --json --prefix other").await;
         assert_eq!(printed["jobs"][0]["paused"], true);
         let below = json_of(&group, "lockc jobs --json --prefix db/a/").await;
-        assert_eq!(below, json!({"jobs": []}));
+        assert_eq!(below["jobs"], json!([]));
         let offered = output(&group, "lockc __complete -- jobs check db").await;
         assert_eq!(offered, "words\ndb/a\ndb/b\n");
 
@@ -96,7 +88,11 @@ async fn a_row_has_the_last_success_of_a_job_and_who_runs_and_waits() {
         assert!(output(&group, IMPORT).await.contains("1 imported"));
         Ended::of(running).await.expect(0, "");
         assert_eq!(Ended::of(waiting).await.expect(0, ""), "");
-        assert!(output(&group, table).await.contains("db/a|now|bob|v11|-|-"));
+        assert!(
+            output(&group, table)
+                .await
+                .contains("db/a|now|bob|v11|ok|-|-")
+        );
     })
     .await;
 }

@@ -8,7 +8,7 @@ use lockservice::testkit::wait_until;
 use lockservice_test_support::skip::skip_without_root;
 use rustix::process::Signal;
 
-use super::{Ended, block, on_both_engines, recipe};
+use super::{Ended, on_both_engines, recipe};
 use crate::support::group::{Group, TIMEOUT};
 use crate::support::lockc::LOCKC;
 use crate::support::program::Program;
@@ -278,60 +278,24 @@ async fn frequent_starts_repeat_a_failed_run_and_are_otherwise_silent() {
 }
 
 #[tokio::test]
-async fn a_paused_job_does_not_run_and_only_an_unowned_lock_outlasts_failed_maintenance() {
+async fn a_paused_job_does_not_run_and_stays_paused_after_failed_maintenance() {
     on_both_engines(async |group| {
         group.install("report", "echo ran").await;
         group
             .install("maintenance", "echo begun; read verdict")
             .await;
         let run = async || group.script(&frequent_job()).await.expect(0, "");
-        let [owned, unowned] = [0, 1].map(|index| block("Pause a job", index));
+        let pause = recipe("Pause a job");
 
-        let mut maintenance = group.start_script(owned);
-        assert_eq!(maintenance.line().await, "begun");
+        assert!(group.script(pause).await.expect(1, "").ends_with("begun\n"));
         assert_eq!(run().await, "");
-        assert_eq!(group.script(unowned).await.expect(1, ""), "false\n");
-        Ended::of(maintenance).await.expect(1, "");
-
-        assert_eq!(group.script(unowned).await.expect(1, ""), "true\nbegun\n");
-        assert_eq!(run().await, "");
-        let resumed = group.script("lockc unlock reports/daily").await;
+        assert_eq!(group.script(pause).await.expect(1, "new schema"), "");
+        let resumed = group.script("lockc jobs resume reports/daily").await;
         resumed.expect(0, "");
-        let mut maintenance = group.start_script(unowned);
+        let mut maintenance = group.start_script(pause);
         maintenance.tell("succeed").await;
         Ended::of(maintenance).await.expect(0, "");
         assert_eq!(run().await, "ran\n");
-    })
-    .await;
-}
-
-#[tokio::test]
-async fn a_pause_with_two_names_drains_shared_runs_and_refuses_new_ones() {
-    on_both_engines(async |group| {
-        let import = "echo importing; read verdict && touch imported";
-        group.install("import", import).await;
-        let maintain = "ls imported; read verdict";
-        group.install("maintenance", maintain).await;
-        let [run, pause] = [2, 3].map(|index| block("Pause a job", index));
-
-        let mut running = group.start_script(run);
-        assert_eq!(running.line().await, "importing");
-        let mut maintenance = group.start_script(pause);
-        assert_eq!(maintenance.line().await, "true");
-        let is_queued = async || {
-            let shown = group.script("lockc show --json imports/work").await.out;
-            let lock: serde_json::Value = serde_json::from_str(&shown).expect("JSON");
-            lock["waiters"] == 1
-        };
-        wait_until("the maintenance waits", TIMEOUT, is_queued).await;
-        running.tell("succeed").await;
-        assert_eq!(maintenance.line().await, "imported");
-        assert_eq!(Ended::of(maintenance).await.code, Some(1));
-
-        assert_eq!(group.script(run).await.expect(1, ""), "");
-        let resumed = group.script("lockc unlock imports/pause").await;
-        resumed.expect(0, "");
-        assert_eq!(group.script(run).await.out, "importing\n");
     })
     .await;
 }
