@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 use crate::escape::escaped;
 use lockservice::inspect::{EndedGrant, QueueEntryInfo};
 use lockservice::internals::service::Pause;
+use lockservice::internals::types::Lifetime;
 use lockservice::types::UnixTime;
 
 /// Formats a span in the largest unit that fits into it twice.
@@ -30,17 +31,11 @@ pub(crate) fn ago(time: UnixTime, now: SystemTime) -> String {
 /// `ops@ws 2 days ago: new schema`, if `holder` is a pause. One that ends also says when.
 pub(crate) fn pause(holder: &QueueEntryInfo, now: SystemTime) -> Option<String> {
     let pause = Pause::of(holder)?;
-    let left = holder.retained_for.filter(|_| !pause.is_endless);
+    let left = holder.retained_for.filter(|it| *it != Lifetime::FOREVER.duration());
     let left = left.map_or_default(|it| format!(", {} left", roughly(it)));
     let since = ago(pause.since, now);
     let reason = escaped(pause.reason);
     Some(format!("{} {since}{left}: {reason}", HolderName(holder)))
-}
-
-/// The outcome of a run, such as `exit 3`. One that has reported nothing shows how its grant ended.
-pub(crate) fn run_end(run: &EndedGrant) -> String {
-    let outcome = run.outcome.map(|it| it.to_string());
-    outcome.unwrap_or_else(|| run.end.to_string())
 }
 
 /// Who held an ended grant, as [`HolderName`] shows a holder.

@@ -20,6 +20,7 @@ pub(super) use self::options::JobsOptions;
 use super::lazy_client::{Failure, LazyClient};
 use super::listing::list_all;
 use super::schedule::Period;
+use super::survey::{Wait, survey};
 use super::{exit_after, print, print_either};
 use crate::exit::{Exit, complain};
 use crate::records::Success;
@@ -28,7 +29,7 @@ use crate::view::jobs::{Jobs, JobsView};
 use crate::view::table::terminal_width;
 use lockservice::clerk::{Clerk, InspectError};
 use lockservice::internals::record::{KeyOrPeriod, split};
-use lockservice::internals::service::{HistoryFilter, Records};
+use lockservice::internals::service::{HistoryFilter, RUNS_VERSION, Records};
 
 /// `has_timeout`: the user has set `--timeout`.
 pub(super) async fn run(client: LazyClient, options: JobsOptions, has_timeout: bool) -> Exit {
@@ -52,7 +53,10 @@ async fn execute(
     let clerk = client.clerk().await?;
     Ok(match options.command {
         None => list(&clerk, &options.prefix, options.json).await?,
-        Some(JobsCommand::Check(options)) => check::check(&clerk, &options).await?,
+        Some(JobsCommand::Check(options)) => match &options.job {
+            Some(name) => check::check(&clerk, name, &options).await?,
+            None => check::check_all(client, &clerk).await?,
+        },
         Some(JobsCommand::Pause(options)) => pause::pause(client, &options, has_timeout).await,
         Some(JobsCommand::Resume { name }) => resume::resume(client, &name).await?,
         Some(JobsCommand::Export { prefix }) => export(client, &prefix).await?,
@@ -76,6 +80,14 @@ pub(super) async fn read_jobs(clerk: &Clerk, prefix: &str) -> Result<JobsView, I
     // The history is read last, so that a record or a run which ends in between is not missed.
     let history = clerk.filtered_history(prefix, HistoryFilter::Jobs).await?;
     Ok(jobs.view(&locks, Some(history)))
+}
+
+/// `ADDRESS has version 0.17.0`, if a server answers that knows neither outcomes nor pauses.
+async fn old_server(client: &LazyClient) -> Option<String> {
+    let reports = survey(&client.cluster, client.timeout, Wait::Briefly).await;
+    let mut answered = reports.iter().filter_map(|it| it.status.as_ref().ok());
+    let old = answered.find(|it| it.protocol < RUNS_VERSION)?;
+    Some(format!("{} has version {}", old.address, old.version))
 }
 
 /// Warns of each job with records of both a schedule and a duration, as each form runs by itself.

@@ -91,7 +91,8 @@ fn hint(error: &Error) -> String {
             "; set --tls-cert, --tls-key and --tls-ca".to_owned()
         }
         _ if matches!(error, Error::Call(CallError::Owned { .. })) => {
-            "; `lockc show` names the owner, and `lockc break` takes the lock from it".to_owned()
+            let advice = "; `lockc show` names the owner, and `lockc break` takes the lock from it";
+            format!("{advice}; `lockc jobs resume` ends a pause")
         }
         _ => String::new(),
     }

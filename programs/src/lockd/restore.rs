@@ -160,10 +160,10 @@ fn next_steps(options: &MemberOptions, address: &Addr, cluster: ClusterId) -> St
 fn last_step(pauses: &[LockName]) -> String {
     let mut text = String::new();
     if !pauses.is_empty() {
-        text.push_str("4. End each pause once its old holder has ended, and its record is back:\n");
+        text.push_str("4. Resume each name once its old holder has exited, and its record is back:\n");
     }
     for name in pauses {
-        writeln!(text, "   lockc unlock -- {}", quoted(name)).expect("a string takes it");
+        writeln!(text, "   lockc jobs resume -- {}", quoted(name)).expect("a string takes it");
     }
     text
 }

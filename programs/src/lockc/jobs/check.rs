@@ -4,17 +4,17 @@ use std::time::{Duration, SystemTime};
 
 use super::due::DueRun;
 use super::options::CheckOptions;
-use super::read_jobs;
-use super::table::{paused_by, runs_since};
+use super::table::{failure, paused, runs_since};
+use super::{old_server, read_jobs};
 use crate::escape::escaped;
 use crate::exit::{Exit, complain};
+use crate::lockc::lazy_client::LazyClient;
 use crate::lockc::successes::{ended_successes, retained_successes, when_and_by};
 use crate::lockc::{exit_after, print};
-use crate::phrases::{HolderName, ago, former_holder, run_end, stamp};
+use crate::phrases::{HolderName, ago, stamp};
 use crate::records::Success;
 use crate::view::jobs::{Job, Jobs};
 use lockservice::clerk::{Clerk, InspectError};
-use lockservice::inspect::{EndedGrant, RunOutcome};
 use lockservice::internals::record::{prefix_of, prefixes_of};
 use lockservice::internals::service::{HistoryFilter, Records};
 use lockservice::types::{LockName, UnixTime};
@@ -22,10 +22,11 @@ use lockservice::types::{LockName, UnixTime};
 /// An exit code, and what to say after the name of the job.
 type Verdict = (Exit, String);
 
-pub(super) async fn check(clerk: &Clerk, options: &CheckOptions) -> Result<Exit, InspectError> {
-    let Some(name) = &options.job else {
-        return check_all(clerk).await;
-    };
+pub(super) async fn check(
+    clerk: &Clerk,
+    name: &LockName,
+    options: &CheckOptions,
+) -> Result<Exit, InspectError> {
     let job = name.as_str();
     let due = |once_per| DueRun::new(name, options, once_per, SystemTime::now());
     let ((exit, mut verdict), successes) = match options.once_per.as_ref().map(due) {
@@ -47,24 +48,22 @@ pub(super) async fn check(clerk: &Clerk, options: &CheckOptions) -> Result<Exit,
 }
 
 /// Names each job whose last run has failed.
-async fn check_all(clerk: &Clerk) -> Result<Exit, InspectError> {
+pub(super) async fn check_all(client: &LazyClient, clerk: &Clerk) -> Result<Exit, InspectError> {
     let view = read_jobs(clerk, "").await?;
     let now = SystemTime::now();
-    let line = |job: &Job| {
-        Some(format!(
-            "{}: {}",
-            escaped(&job.name),
-            failure(job.failed_run()?, now)
-        ))
-    };
+    let line = |job: &Job| Some(format!("{}: {}", escaped(&job.name), failure(job, now)?));
     let failing: Vec<_> = view.jobs.iter().filter_map(line).collect();
-    let (exit, text) = if failing.is_empty() {
-        let since = view.runs_since.map_or_default(runs_since);
-        (Exit::Yes, format!("No job's last run has failed. {since}"))
-    } else {
-        (Exit::No, failing.join("\n"))
-    };
-    Ok(exit_after(print(&text).await, exit))
+    if !failing.is_empty() {
+        return Ok(exit_after(print(&failing.join("\n")).await, Exit::No));
+    }
+    if let Some(server) = old_server(client).await {
+        let problem = format!("cannot tell: {server}, which keeps no outcomes of runs");
+        complain("lockc", &problem);
+        return Ok(Exit::Unavailable);
+    }
+    let since = view.runs_since.map_or_default(runs_since);
+    let verdict = format!("No job's last run has failed. {since}");
+    Ok(exit_after(print(&verdict).await, Exit::Yes))
 }
 
 /// Says why a job with these `successes` has no newer one.
@@ -90,11 +89,7 @@ async fn cause(
             .map_or_default(|since| format!(", which began {}", ago(since, now)));
         format!("it is still running, by {}{since}", HolderName(it))
     });
-    let causes = [
-        paused_by(&job, now).map(|it| format!("it was paused by {it}")),
-        running,
-        job.failed_run().map(|it| failure(it, now)),
-    ];
+    let causes = [paused(&job, now), running, failure(&job, now)];
     let causes: Vec<_> = causes.into_iter().flatten().collect();
     if causes.is_empty() {
         let last = job.last_success.map(|it| UnixTime(it.success.at));
@@ -102,18 +97,6 @@ async fn cause(
         return Ok(format!("no run was seen since {}", stamp(since.time())));
     }
     Ok(causes.join("; "))
-}
-
-/// `its last run failed (exit 3) 5 minutes ago, by app@web-1`.
-fn failure(run: &EndedGrant, now: SystemTime) -> String {
-    let has_cause = run.outcome != Some(RunOutcome::Failed);
-    let cause = has_cause.then(|| format!(" ({})", run_end(run)));
-    let when = ago(run.until, now);
-    let by = former_holder(run);
-    format!(
-        "its last run failed{} {when}, by {by}",
-        cause.unwrap_or_default()
-    )
 }
 
 async fn check_run(

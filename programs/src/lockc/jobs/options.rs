@@ -200,9 +200,10 @@ pub(super) struct CheckOptions {
     pub(super) job: Option<LockName>,
     /// Instead of NAME: print each job whose last run has failed, and exit with 1 if there is one
     ///
-    /// A run also fails if it is stopped, reaches --at-most, or loses its lock. The servers keep
-    /// the runs in memory, so a restart of all of them ends the alarm. It does not notice a job
-    /// that nobody starts, nor one that this client may not `look` at.
+    /// A run also fails if it is stopped, reaches --at-most, or loses its lock. Each server keeps
+    /// the runs in memory, so the alarm can end when one that has restarted leads. It does not
+    /// notice a job that nobody starts, nor one that this client may not `look` at. While a server
+    /// is of 0.17.0, it exits with 69 instead of 0.
     #[arg(long, conflicts_with_all = ["job", "once_per", "time_zone", "grace", "within"])]
     pub(super) failing: bool,
     /// The job's schedule or period, as `lockc run` has it: the last due run must have succeeded

@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime};
 
 use tokio::time::{Instant, sleep};
 
+use super::old_server;
 use super::options::PauseOptions;
 use crate::escape::escaped;
 use crate::exit::{Exit, complain};
@@ -17,12 +18,11 @@ use crate::lockc::lazy_client::{Failure, LazyClient};
 use crate::lockc::locks::headline;
 use crate::lockc::request::{QueueTime, RequestError, RequestOptions};
 use crate::lockc::session_name::author;
-use crate::lockc::survey::{Wait, survey};
 use crate::lockc::{print, waiting};
 use crate::signals::StopSignals;
 use lockservice::clerk::{Clerk, InspectError, LockGuard, ReleaseError, Unavailable};
 use lockservice::inspect::LockInfo;
-use lockservice::internals::service::{Pause, RUNS_VERSION};
+use lockservice::internals::service::Pause;
 use lockservice::types::{LockName, Retention};
 
 /// How often a waiting command looks for another pause.
@@ -31,11 +31,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// Why this command has not paused the lock.
 #[derive(Debug, thiserror::Error)]
 enum NotPaused {
-    #[error(
-        "not paused: {address} has version {version}, which would end the pause within a day; \
-         upgrade it first, or add --for"
-    )]
-    OldServer { address: String, version: String },
+    #[error("not paused: {0}, which ends a pause within a day; upgrade it first, or add --for")]
+    OldServer(String),
     #[error("already paused: {0}")]
     Already(String),
     #[error("not paused: {0}")]
@@ -51,7 +48,7 @@ enum NotPaused {
 impl NotPaused {
     const fn exit(&self) -> Exit {
         match self {
-            Self::OldServer { .. } => Exit::Unavailable,
+            Self::OldServer(_) => Exit::Unavailable,
             Self::Already(_) | Self::Held(_) => Exit::No,
             Self::Request(error) => error.exit(),
             Self::Unconfirmed(failure) => failure.exit(),
@@ -74,8 +71,10 @@ async fn connect_and_pause(
     options: &PauseOptions,
     request: &RequestOptions,
 ) -> Result<Exit, NotPaused> {
-    if options.time.is_none() {
-        check_versions(client).await?;
+    if options.time.is_none()
+        && let Some(server) = old_server(client).await
+    {
+        return Err(NotPaused::OldServer(server));
     }
     let mut signals = StopSignals::catch_all()?;
     let builder = client.builder("lockc").name(author(&client.cluster));
@@ -96,19 +95,6 @@ async fn connect_and_pause(
     let exit = exit.await;
     clerk.close().await;
     exit
-}
-
-/// Refuses if a server would count an endless pause down, once it leads.
-async fn check_versions(client: &LazyClient) -> Result<(), NotPaused> {
-    let reports = survey(&client.cluster, client.timeout, Wait::Briefly).await;
-    let mut answered = reports.iter().filter_map(|it| it.status.as_ref().ok());
-    let old = answered.find(|it| it.protocol < RUNS_VERSION);
-    old.map_or(Ok(()), |it| {
-        Err(NotPaused::OldServer {
-            address: it.address.clone(),
-            version: it.version.clone(),
-        })
-    })
 }
 
 async fn acquire(

@@ -3,10 +3,10 @@
 use std::time::SystemTime;
 
 use crate::escape::escaped;
-use crate::phrases::{HolderName, ago, pause, run_end, stamp};
+use crate::phrases::{HolderName, ago, former_holder, pause, stamp};
 use crate::view::jobs::{Job, JobsView};
 use crate::view::table::{Column, table};
-use lockservice::inspect::QueueEntryInfo;
+use lockservice::inspect::{EndedGrant, QueueEntryInfo, RunOutcome};
 use lockservice::internals::record::KeyOrPeriod;
 use lockservice::types::UnixTime;
 
@@ -22,12 +22,15 @@ pub(super) fn jobs_table(view: &JobsView, now: SystemTime, width: Option<usize>)
             or_dash(last.and_then(|it| Some(escaped(it.success.by()?).to_string()))),
             or_dash(last.map(|it| occasion(&it.occasion))),
             match (job.failed_run(), &job.last_run) {
-                (Some(run), _) => format!("{}, {}", run_end(run), ago(run.until, now)),
+                (Some(run), _) => run_end(run),
                 (None, run) => or_dash(run.as_ref().map(|_| "ok".to_owned())),
             },
-            sessions(&job.running, job.running.len() as u64),
+            if job.paused {
+                "(paused)".to_owned()
+            } else {
+                sessions(&job.running, job.running.len() as u64)
+            },
             sessions(&job.queue, job.waiters),
-            paused_by(job, now).unwrap_or_default(),
         ]
     };
     let columns = [
@@ -35,27 +38,50 @@ pub(super) fn jobs_table(view: &JobsView, now: SystemTime, width: Option<usize>)
         Column::Whole("LAST SUCCESS"),
         Column::Shrinks("BY"),
         Column::Shrinks("FOR"),
-        Column::Shrinks("LAST RUN"),
+        Column::Whole("LAST RUN"),
         Column::Shrinks("RUNNING"),
         Column::Shrinks("WAITING"),
-        Column::Optional("PAUSED"),
     ];
-    let mut text = table(&columns, jobs.iter().map(row).collect(), width);
+    // Authors and reasons would lose their middle in a cell, so they follow the table.
+    let failures = jobs.iter().filter_map(|it| Some((it, failure(it, now)?)));
+    let pauses = jobs.iter().filter_map(|it| Some((it, paused(it, now)?)));
+    let line = |(job, text): (&Job, String)| format!("{}: {text}", escaped(&job.name));
+    let mut notes: Vec<_> = failures.chain(pauses).map(line).collect();
     if jobs.iter().any(|it| it.paused) {
-        text.push_str("\n\nA paused job does not run until `lockc jobs resume JOB`.");
+        notes.push("A paused job does not run until `lockc jobs resume JOB`.".to_owned());
     }
-    if let Some(since) = view.runs_since
-        && jobs.iter().any(|it| it.last_run.is_none())
-    {
-        text.extend(["\n\n", &runs_since(since)]);
+    if jobs.iter().any(|it| it.last_run.is_none()) {
+        notes.extend(view.runs_since.map(runs_since));
     }
-    text
+    let text = table(&columns, jobs.iter().map(row).collect(), width);
+    if notes.is_empty() {
+        return text;
+    }
+    format!("{text}\n\n{}", notes.join("\n"))
 }
 
-/// Who has paused the job, when and why; none if it is not paused.
-pub(super) fn paused_by(job: &Job, now: SystemTime) -> Option<String> {
+/// `its last run failed (exit 3) 5 minutes ago, by app@web-1`; none unless it has.
+pub(super) fn failure(job: &Job, now: SystemTime) -> Option<String> {
+    let run = job.failed_run()?;
+    let has_cause = run.outcome != Some(RunOutcome::Failed);
+    let cause = has_cause.then(|| format!(" ({})", run_end(run)));
+    let cause = cause.unwrap_or_default();
+    let when = ago(run.until, now);
+    let by = former_holder(run);
+    Some(format!("its last run failed{cause} {when}, by {by}"))
+}
+
+/// `it was paused by ops@ws 2 days ago: new schema`; none unless it is paused.
+pub(super) fn paused(job: &Job, now: SystemTime) -> Option<String> {
     let author = job.paused_by.as_ref().and_then(|it| pause(it, now));
-    author.or_else(|| job.paused.then(|| "an unowned lock".to_owned()))
+    let author = author.unwrap_or_else(|| "an unowned lock".to_owned());
+    job.paused.then(|| format!("it was paused by {author}"))
+}
+
+/// The outcome of a run, such as `exit 3`. One that has reported nothing shows how its grant ended.
+fn run_end(run: &EndedGrant) -> String {
+    let outcome = run.outcome.map(|it| it.to_string());
+    outcome.unwrap_or_else(|| run.end.to_string())
 }
 
 pub(super) fn runs_since(since: UnixTime) -> String {

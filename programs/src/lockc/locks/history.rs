@@ -21,6 +21,9 @@ use lockservice::internals::service::{HistoryFilter, Records};
 /// How many grants `lockc why` shows.
 const LAST_GRANTS: usize = 5;
 
+/// A narrower terminal shows the outcomes in place of the tokens, which would lose their middle.
+const WIDTH_FOR_TOKENS: usize = 120;
+
 /// The answer to `lockc why`.
 pub(in crate::lockc) struct Explanation {
     pub(super) graph: WaitGraph,
@@ -114,13 +117,16 @@ pub(super) fn history_text(history: &History, width: Option<usize>) -> String {
 }
 
 fn grants_table(grants: &[EndedGrant], width: Option<usize>) -> String {
+    let has_outcomes = grants.iter().any(|it| it.outcome.is_some() || it.is_pause);
+    let has_tokens = !has_outcomes || width.is_none_or(|it| it >= WIDTH_FOR_TOKENS);
     let row = |grant: &EndedGrant| {
+        let token = has_tokens.then(|| grant.token.to_string());
         let of_pause = || if grant.is_pause { "(pause)" } else { "" }.to_owned();
         [
             stamp(grant.until.time()).replace(" UTC", ""),
             escaped(grant.name.as_str()).to_string(),
             former_holder(grant),
-            grant.token.to_string(),
+            token.unwrap_or_default(),
             grant.waited.map_or_else(|| "-".to_owned(), span),
             span(grant.held()),
             grant.end.to_string(),
@@ -132,11 +138,15 @@ fn grants_table(grants: &[EndedGrant], width: Option<usize>) -> String {
         Column::Whole("ENDED (UTC)"),
         Column::Shrinks("NAME"),
         Column::Shrinks("HOLDER"),
-        Column::Shrinks("TOKEN"),
+        Column::Optional("TOKEN"),
         Column::Whole("WAITED"),
         Column::Whole("HELD"),
         Column::Whole("END"),
-        Column::Optional("OUTCOME"),
+        if has_outcomes {
+            Column::Whole("OUTCOME")
+        } else {
+            Column::Optional("OUTCOME")
+        },
         Column::Optional("REASON"),
     ];
     table(&columns, grants.iter().map(row).collect(), width)
@@ -154,6 +164,20 @@ fn span(span: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_outcome_is_whole_on_a_terminal_of_80_columns() {
+        let grant = serde_json::json!({
+            "name": "reports/daily", "client": 1, "session": 1, "mode": "Exclusive",
+            "session_name": "app@web-1, pid 4711, `./report`", "token": 1_932_861_600_000_017_u64,
+            "since": 0, "until": 245, "contended": false, "end": "released", "outcome": "succeeded",
+        });
+        let grants = [serde_json::from_value(grant).expect("a grant")];
+        let narrow = grants_table(&grants, Some(80));
+        let fits = narrow.lines().all(|it| it.chars().count() <= 80);
+        assert!(fits && narrow.contains("released  succeeded"), "{narrow}");
+        assert!(grants_table(&grants, None).contains("1932861600000017"));
+    }
 
     #[test]
     fn a_span_is_one_word() {

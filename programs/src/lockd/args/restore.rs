@@ -48,7 +48,7 @@ pub(in crate::lockd) struct RestoreArgs {
         allow_hyphen_values = true
     )]
     pub(in crate::lockd) wait: Option<Duration>,
-    /// Hold this lock until `lockc unlock`, in place of what the source has under its name
+    /// Hold this lock until `lockc jobs resume`, in place of what the source has under its name
     ///
     /// For a job that may have run since the source, or a lock whose lease is longer than --wait.
     /// Repeat the option for several names.

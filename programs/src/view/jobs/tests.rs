@@ -54,3 +54,20 @@ fn the_last_run_is_the_last_reported_or_lost_grant_unless_a_success_has_followed
         assert!(view(vec![ended("lock", 1, no_job)]).jobs.is_empty());
     }
 }
+
+#[test]
+fn a_waiter_that_died_during_a_success_is_no_failed_run() {
+    let record = ended("j/.once/k", 100, &json!({"end": "retention_ended"}));
+    for (since, waited, held, is_failing) in [
+        (101, 5, 10, false),
+        (101, 5, 11, true),
+        (106, 5, 10, true),
+        (100, 0, 10, true),
+    ] {
+        let waited = json!({"secs": waited, "nanos": 0});
+        let fields =
+            json!({"end": "expired", "since": since, "until": since + held, "waited": waited});
+        let jobs = view(vec![record.clone(), ended("j", 200, &fields)]).jobs;
+        assert_eq!(jobs[0].failed_run().is_some(), is_failing, "{fields}");
+    }
+}

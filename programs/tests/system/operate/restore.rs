@@ -102,10 +102,12 @@ async fn a_pause_takes_the_place_of_what_the_source_has_until_the_operator_ends_
 
     let job = site.background("exec lockc run --once v42 --remember 1d db/migrate -- false");
     site.sh(&script("\"exported_at\""));
-    let unlocks = said.lines().filter(|it| it.contains("lockc unlock"));
+    let unlocks = said.lines().filter(|it| it.contains("lockc jobs resume"));
     assert_eq!(
-        unlocks.map(|it| site.sh(it)).collect::<Vec<_>>(),
-        ["true"; 4]
+        unlocks
+            .filter(|it| site.sh(it).ends_with("is resumed"))
+            .count(),
+        4
     );
     assert_eq!(job.ended().await.code, Some(0));
     site.sh("for it in flag spaced ticket; do lockc run -n $it -- true; done");

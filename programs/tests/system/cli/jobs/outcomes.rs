@@ -43,14 +43,19 @@ async fn the_table_tells_each_end_of_a_run_apart_after_a_failover() {
 
         let table = "lockc jobs | sed -E 's/[0-9]+ (second|minute)s? ago/now/g; s/  +/|/g'";
         let expected = "JOB|LAST SUCCESS|BY|FOR|LAST RUN|RUNNING|WAITING\n\
-                        exit|now|ann|1|exit 3, now|-|-\n\
-                        hung|-|-|-|at_most, now|-|-\n\
-                        killed|-|-|-|signal 9, now|-|-\n\
-                        machine|now|ann|1|expired, now|-|-\n\
+                        exit|now|ann|1|exit 3|-|-\n\
+                        hung|-|-|-|at_most|-|-\n\
+                        killed|-|-|-|signal 9|-|-\n\
+                        machine|now|ann|1|expired|-|-\n\
                         mended|now|ann|1|ok|-|-\n\
-                        never|-|-|-|exit 1, now|-|-\n\
-                        stopped|-|-|-|stopped, now|-|-\n";
-        assert_eq!(output(&group, table).await, expected);
+                        never|-|-|-|exit 1|-|-\n\
+                        stopped|-|-|-|stopped|-|-\n";
+        let printed = output(&group, table).await;
+        let note = "\nexit: its last run failed (exit 3) now, by ann\n";
+        assert!(
+            printed.starts_with(&format!("{expected}{note}")),
+            "{printed}"
+        );
         let printed = json_of(&group, "lockc jobs --json").await;
         let of_page = group.json((leader + 1) % 2, "/api/v1/jobs").await;
         for listed in [printed, of_page] {
@@ -96,6 +101,25 @@ async fn a_waiter_that_finds_its_job_done_reports_no_run() {
         assert!(grants[1]["end"] == "released" && grants[1]["outcome"].is_null());
         let quiet = output(&group, "lockc jobs check --failing").await;
         assert!(quiet.starts_with("No job's last run has failed"), "{quiet}");
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_waiter_that_dies_during_a_success_raises_no_alarm() {
+    on_both_engines(async |group| {
+        let mut first = group.start_script(&format!("{RUN} 1 job -- sh -c 'echo begun; cat'"));
+        first.line().await;
+        let mut waiter = group.start_script(&format!("exec {RUN} 1 job -- false"));
+        group.has_waiters("job", 1).await;
+        // The history counts a wait in whole seconds.
+        output(&group, "sleep 1.1").await;
+        waiter.send(Signal::KILL);
+        waiter.exited().await;
+        Ended::of(first).await.expect(0, "");
+        let has_expired = async || output(&group, "lockc history").await.contains("expired");
+        wait_until("the waiter's grant has expired", TIMEOUT, has_expired).await;
+        output(&group, "lockc jobs check --failing").await;
     })
     .await;
 }

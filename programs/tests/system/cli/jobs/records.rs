@@ -58,8 +58,9 @@ async fn a_row_has_the_last_success_of_a_job_and_who_runs_and_waits() {
 
         let table = "lockc jobs --prefix db/ | sed -E 's/[0-9]+ seconds? ago/now/g; s/  +/|/g'";
         let expected = "JOB|LAST SUCCESS|BY|FOR|LAST RUN|RUNNING|WAITING\n\
-                        db/a|now|ann|v10|exit 1, now|bob|eve\n\
-                        db/b|now|ann|1h from 1970-01-01T02:00:00Z|ok|-|-\n";
+                        db/a|now|ann|v10|exit 1|bob|eve\n\
+                        db/b|now|ann|1h from 1970-01-01T02:00:00Z|ok|-|-\n\n\
+                        db/a: its last run failed (exit 1) now, by ann\n";
         assert_eq!(output(&group, table).await, expected);
         let printed = json_of(&group, "lockc jobs --json --prefix db/").await;
         for listed in [printed, group.json(1, "/api/v1/jobs?prefix=db/").await] {
@@ -73,7 +74,8 @@ async fn a_row_has_the_last_success_of_a_job_and_who_runs_and_waits() {
         }
         output(&group, "lockc lock other").await;
         let paused = output(&group, &table.replace("db/", "other")).await;
-        let expected = "|k|ok|-|-|an unowned lock\n\n\
+        let expected = "|k|ok|(paused)|-\n\n\
+                        other: it was paused by an unowned lock\n\
                         A paused job does not run until `lockc jobs resume JOB`.\n";
         assert!(paused.ends_with(expected), "{paused}");
         let printed = json_of(&group, "lockc jobs --json --prefix other").await;
