@@ -123,7 +123,7 @@ fn others(options: &MemberOptions, address: &Addr) -> Vec<Addr> {
 
 async fn wait_for_holders(begun: Instant, wait: Duration) {
     let line = format!(
-        "Waiting {} for the old holders to end.\n",
+        "Waiting {} for the old holders to stop.\n",
         format_duration(wait)
     );
     // The restore goes on without a reader, and reports that when it has finished.
@@ -160,7 +160,9 @@ fn next_steps(options: &MemberOptions, address: &Addr, cluster: ClusterId) -> St
 fn last_step(pauses: &[LockName]) -> String {
     let mut text = String::new();
     if !pauses.is_empty() {
-        text.push_str("4. Resume each name once its old holder has exited, and its record is back:\n");
+        text.push_str(
+            "4. Resume each name once its old holder has exited, and its record is back:\n",
+        );
     }
     for name in pauses {
         writeln!(text, "   lockc jobs resume -- {}", quoted(name)).expect("a string takes it");

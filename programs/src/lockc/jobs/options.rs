@@ -79,7 +79,7 @@ pub(super) enum JobsCommand {
     /// server answered, or one is too old for a pause without --for; 77 without the right to
     /// `lock`.
     Pause(PauseOptions),
-    /// End a pause
+    /// Resume a paused job
     ///
     /// It also frees an unowned lock, such as that of `lockd restore --pause`. It never ends a run,
     /// or the retention of `--at-least`.

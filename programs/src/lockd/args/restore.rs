@@ -34,7 +34,7 @@ pub(in crate::lockd) struct RestoreArgs {
     /// lose nothing. No source is changed.
     #[arg(value_name = "SOURCE", required = true)]
     pub(in crate::lockd) sources: Vec<PathBuf>,
-    /// How long the old holders get to end: the longest lease in use
+    /// How long the old holders get to stop: the longest lease in use
     ///
     /// A restore requires this option. The default lease is 10s for a client library and `lockc
     /// run`, 30s for an HTTP session, and 10m for a ticket.

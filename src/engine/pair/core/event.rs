@@ -45,7 +45,7 @@ impl fmt::Display for FailureCause {
 pub(crate) enum StepDownReason {
     /// The peer has a higher view.
     HigherView(View),
-    /// This server was paused, so the peer may have taken over, and the peer is dead.
+    /// This server was frozen, so the peer may have taken over, and the peer is dead.
     Unconfirmed(FailureCause),
     /// This server acknowledged nothing, so the primary asked it to step down.
     Dismissed,
@@ -64,7 +64,7 @@ impl fmt::Display for StepDownReason {
             Self::HigherView(view) => write!(f, "the peer has the higher view {view}"),
             Self::Unconfirmed(cause) => write!(
                 f,
-                "this server was paused, the peer may have taken over meanwhile, and now {cause}"
+                "this server was frozen, the peer may have taken over meanwhile, and now {cause}"
             ),
             Self::Diverged { op, theirs, ours } => write!(
                 f,
@@ -163,7 +163,7 @@ pub(crate) enum Event {
     Dismissing { view: View, stalled: Duration },
     /// The peer answered as expected, and replication continues.
     Resumed,
-    /// This server was paused for so long that the peer may have replaced it.
+    /// This server was frozen for so long that the peer may have replaced it.
     Unconfirmed {
         /// How late its clock tick was.
         late: Duration,
@@ -193,7 +193,7 @@ pub(crate) enum Suspicion {
     BadFrame,
     /// A frame was not acknowledged for too long.
     Unacknowledged,
-    /// This server was paused.
+    /// This server was frozen.
     Unconfirmed,
 }
 
@@ -205,7 +205,7 @@ impl fmt::Display for Suspicion {
             Self::UnexpectedProbe => "the peer's view is not the expected one",
             Self::BadFrame => "a frame was out of sequence",
             Self::Unacknowledged => "a frame was not acknowledged",
-            Self::Unconfirmed => "this server was paused",
+            Self::Unconfirmed => "this server was frozen",
         })
     }
 }
@@ -347,7 +347,7 @@ impl fmt::Display for Event {
                  answered"
             ),
             Self::Stranded => f.write_str(
-                "this server was paused, and its peer does not answer: it keeps its state, and \
+                "this server was frozen, and its peer does not answer: it keeps its state, and \
                  serves no client until the peer answers. If the peer hangs, resume it: \
                  stopping either server can lose both copies of the state",
             ),
