@@ -99,6 +99,7 @@ pub mod service {
     pub use crate::service::listing::{Records, Search, sort_locks};
     pub use crate::service::outcome::{RunNote, RunNotes};
     pub use crate::service::pause::Pause;
+    pub use crate::service::readiness::Unready;
     pub use crate::service::request::EntryChange;
     pub use crate::service::versions::RUNS_VERSION;
     pub use crate::service::watch::{

@@ -11,18 +11,20 @@ use futures::future::join_all;
 use lockservice::clerk::{ServerReport, status_at};
 use lockservice::transport::Network;
 
-/// Asks the servers that have replied a second time, unless all servers have replied, or a majority
-/// that includes the leader.
+/// Whether the replies may be outdated: not all servers have replied, nor a majority that includes
+/// the leader.
+pub(crate) fn needs_recheck(reports: &[ServerReport]) -> bool {
+    let replied = reports.iter().filter(|it| it.status.is_ok()).count();
+    let leads = |report: &ServerReport| report.status.as_ref().is_ok_and(|it| it.role.leads());
+    replied < reports.len() && !(2 * replied > reports.len() && reports.iter().any(leads))
+}
+
+/// Asks the servers that have replied a second time.
 pub(crate) async fn recheck(
     network: &Arc<dyn Network>,
     reports: &mut [ServerReport],
     timeout: Duration,
 ) {
-    let replied = reports.iter().filter(|it| it.status.is_ok()).count();
-    let leads = |report: &ServerReport| report.status.as_ref().is_ok_and(|it| it.role.leads());
-    if replied == reports.len() || (2 * replied > reports.len() && reports.iter().any(leads)) {
-        return;
-    }
     let ask = async |report: &mut ServerReport| {
         // Behind a load balancer, a different server may reply, so the names are compared.
         if let Ok(old) = &mut report.status

@@ -7,7 +7,7 @@ use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout_at};
 
 use crate::cluster::Cluster;
-use crate::recheck::recheck;
+use crate::recheck::{needs_recheck, recheck};
 use lockservice::clerk::{AttemptError, ServerReport, ServerStatus, status_at};
 use lockservice::internals::clerk::advertised;
 use lockservice::transport::Addr;
@@ -57,7 +57,7 @@ pub(super) async fn survey(cluster: &Cluster, timeout: Duration, wait: Wait) -> 
                 running.push(ask(addr.clone()));
             }
         }
-        if wait == Wait::ForLeader && status.as_ref().is_ok_and(is_leader) {
+        if wait == Wait::ForLeader && status.as_ref().is_ok_and(ServerStatus::executes_requests) {
             return vec![ServerReport::new(ServerId::A, addr, status)];
         }
         survey.replies.push((addr, status));
@@ -76,19 +76,17 @@ pub(super) async fn survey(cluster: &Cluster, timeout: Duration, wait: Wait) -> 
         ServerReport::new(id, addr, status)
     };
     let mut reports: Vec<_> = ids.zip(survey.rows()).map(report).collect();
-    recheck(&cluster.network, &mut reports, timeout.min(GRACE)).await;
+    if needs_recheck(&reports) {
+        recheck(&cluster.network, &mut reports, timeout.min(GRACE)).await;
+    }
     reports
-}
-
-const fn is_leader(status: &ServerStatus) -> bool {
-    status.role.leads() && !status.unconfirmed
 }
 
 /// The status of the leader. If that has not replied, the one of the server that knows the most.
 pub(super) fn leading(reports: &[ServerReport]) -> Option<&ServerStatus> {
     let servers = reports.iter().filter_map(|it| it.status.as_ref().ok());
     let servers = servers.filter(|it| it.displaced_by.is_none());
-    servers.max_by_key(|it| (is_leader(it), it.highest_token))
+    servers.max_by_key(|it| (it.executes_requests(), it.highest_token))
 }
 
 struct Survey<'a> {

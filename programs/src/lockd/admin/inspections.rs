@@ -13,6 +13,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::{join, join_all};
 use hyper::StatusCode;
 use serde::Serialize;
 use tokio::sync::{mpsc, oneshot};
@@ -21,14 +22,14 @@ use tokio::time::{Instant, timeout};
 use super::scan::{self, MAX_LOCKS_SEARCHED};
 use crate::contention::Contention;
 use crate::lockd::http::answer::{self, Answer, MAX_LOCKS, json, text};
-use crate::recheck::recheck;
+use crate::recheck::{needs_recheck, recheck};
 use crate::view::locks::{CycleEdgeView, prefix};
 use crate::view::status::ClusterStatus;
-use lockservice::clerk::{Refusal, ServerReport, status};
+use lockservice::clerk::{Refusal, ServerReport, ServerStatus, status};
 use lockservice::inspect::LockInfo;
 use lockservice::internals::server::{Observer, SomeLocks};
 use lockservice::internals::service::{HistoryFilter, Records, Scope, Search};
-use lockservice::transport::{Network, Servers};
+use lockservice::transport::{Addr, Network, Servers};
 use lockservice::types::{LockName, ServerId};
 
 /// How long an answer about locks is cached.
@@ -245,24 +246,14 @@ impl Inspector {
         }
     }
 
+    /// Reads all statuses at the same moment, so that their positions in the log can be compared.
     async fn status(&self) -> ClusterStatus {
-        let servers = self.observers.iter().map(Observer::servers);
-        let servers = servers.max_by_key(Vec::len).unwrap_or_default();
-        // A member that knows only its own address has no other server to ask.
-        let mut reports = match Servers::of(servers.clone()) {
-            Ok(servers) if servers.ids().len() > 1 => {
-                status(&self.network, &servers, STATUS_TIMEOUT).await
-            }
-            _ => vec![],
-        };
-        recheck(&self.network, &mut reports, STATUS_TIMEOUT).await;
-        for observer in &self.observers {
-            let (Some(address), Some(status)) = (observer.address(), observer.status().await)
-            else {
-                continue;
-            };
-            // A server in this process is asked directly, which works even if the server has
-            // reached its connection limit. The direct status replaces the one from the network.
+        let (mut reports, mut own) = join(self.reports(), self.own_statuses()).await;
+        if needs_recheck(&reports) {
+            let asked_again = recheck(&self.network, &mut reports, STATUS_TIMEOUT);
+            ((), own) = join(asked_again, self.own_statuses()).await;
+        }
+        for (address, status) in own {
             let at = reports.iter().position(|report| report.address == address);
             let server = at.map_or(ServerId::A, |at| reports[at].server);
             let report = ServerReport::new(server, address, Ok(status));
@@ -272,6 +263,24 @@ impl Inspector {
             }
         }
         ClusterStatus::new(&reports)
+    }
+
+    async fn reports(&self) -> Vec<ServerReport> {
+        let servers = self.observers.iter().map(Observer::servers);
+        match Servers::of(servers.max_by_key(Vec::len).unwrap_or_default()) {
+            Ok(servers) if servers.ids().len() > 1 => {
+                status(&self.network, &servers, STATUS_TIMEOUT).await
+            }
+            // A member that knows only its own address has no other server to ask.
+            _ => vec![],
+        }
+    }
+
+    /// Asks the servers in this process directly, which works even at their connection limit.
+    async fn own_statuses(&self) -> Vec<(Addr, ServerStatus)> {
+        let ask = async |it: &Observer| Some((it.address()?, it.status().await?));
+        let statuses = join_all(self.observers.iter().map(ask)).await;
+        statuses.into_iter().flatten().collect()
     }
 
     /// Asks the first server that can answer.

@@ -2,11 +2,14 @@
 
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
+use std::time::Duration;
 
 use futures::future::join_all;
 use lockservice::testkit::wait_until;
 use lockservice_test_support::http::Request;
+use rustix::process::Signal;
 use serde_json::Value;
+use tokio::time::sleep;
 
 use crate::support::group::{Group, TIMEOUT};
 use crate::support::lockc::Lockc;
@@ -40,6 +43,43 @@ async fn health_checks_tell_a_server_that_waits_from_one_that_serves() {
     wait_until("the backup has taken over, alone", TIMEOUT, is_alone).await;
     let whole = pair.get(1, "/whole").await.body;
     assert!(whole.contains("The pair is NOT whole"), "{whole}");
+}
+
+/// The status waits for the silent member, and the log grows meanwhile.
+#[tokio::test]
+async fn a_silent_member_makes_no_other_one_seem_behind() {
+    let mut cluster = Group::cluster();
+    cluster.start_all().await;
+    let clerk = cluster.clerk().await;
+    let status = cluster.json(0, "/api/v1/status").await;
+    let is_follower = |it: &usize| status["servers"][it]["role"] == "follower";
+    let silent = (0..3).find(is_follower).expect("a follower");
+    cluster.signal(silent, Signal::STOP);
+
+    let mut writes = 0;
+    let load = async {
+        loop {
+            writes += 1;
+            clerk.lock(format!("a/{writes}")).await.expect("an answer");
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    let survivors = (0..3).filter(|it| *it != silent);
+    let statuses = tokio::select! {
+        statuses = join_all(survivors.map(|it| cluster.json(it, "/api/v1/status"))) => statuses,
+        () = load => unreachable!("the load has no end"),
+    };
+    for status in statuses {
+        let servers = status["servers"].as_array().expect("servers").iter();
+        let lags: Vec<_> = servers
+            .filter_map(|it| it["member"]["lag"].as_u64())
+            .collect();
+        assert_eq!(lags.len(), 2, "{status}");
+        assert!(
+            lags.iter().all(|it| *it <= 1 + writes / 4),
+            "{lags:?} of {writes}"
+        );
+    }
 }
 
 /// Its admin listener is stopped too, so nobody gets a wrong answer. The other one notices.
