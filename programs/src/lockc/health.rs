@@ -9,7 +9,8 @@ use tokio::time::Instant;
 use crate::cluster::{ClientTlsOptions, Cluster};
 use crate::exit::{Exit, complain};
 use crate::options;
-use lockservice::clerk::{RoleName, status_at};
+use lockservice::clerk::status_at;
+use lockservice::internals::service::Unready;
 use lockservice::transport::{Addr, Network, SystemNetwork};
 
 /// Where a server listens without `--listen`.
@@ -113,21 +114,16 @@ pub(super) async fn health(
                 failures.push(format!("{address} is the server {}", status.address));
             }
             Ok(status) => {
-                let exit = match status.role {
-                    _ if status.stopping => {
-                        complain("lockc", &format!("{address} is stopping"));
-                        Exit::No
-                    }
-                    _ if status.opens_in.is_some() => {
-                        complain("lockc", &format!("{address} has started empty, and waits"));
-                        Exit::No
-                    }
-                    _ if status.unconfirmed && status.member.is_none() => {
-                        complain("lockc", &format!("{address} waits for its peer"));
-                        Exit::No
-                    }
-                    RoleName::Starting => Exit::No,
-                    _ => Exit::Yes,
+                let refuse = |why| {
+                    complain("lockc", &format!("{address} {why}"));
+                    Exit::No
+                };
+                let exit = match status.unready() {
+                    Some(Unready::Stopping) => refuse("is stopping"),
+                    Some(Unready::Opening) => refuse("has started empty, and waits"),
+                    Some(Unready::WaitsForPeer) => refuse("waits for its peer"),
+                    Some(Unready::NoRole) => Exit::No,
+                    Some(Unready::NoMajority) | None => Exit::Yes,
                 };
                 return super::exit_after(super::print(&status.role.to_string()).await, exit);
             }

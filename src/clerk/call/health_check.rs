@@ -22,7 +22,6 @@ use crate::clerk::error::AttemptError;
 use crate::clerk::events;
 use crate::config::{ATTEMPT_TIMEOUT, REDIAL_DELAY_MAX, REDIAL_DELAY_MIN};
 use crate::poison::locked;
-use crate::service::{RoleName, ServerStatus};
 
 /// The time between two checks, so that impatient calls cause no more probes than one that waits.
 const CHECK_INTERVAL: Duration = Duration::from_millis(1_500);
@@ -132,10 +131,7 @@ impl ServerList {
             Err(_) => return Health::Rejected,
         };
         let status = self.read_status_on(&live, server).await;
-        // A pair's server that is cut off or was paused keeps a role that it may have lost.
-        let is_stale = |it: &ServerStatus| it.unconfirmed && it.member.is_none();
-        let ready = status.filter(|it| it.role != RoleName::Starting && !is_stale(it));
-        let Some(status) = ready else {
+        let Some(status) = status.filter(|it| it.has_current_role()) else {
             self.redial_if_stuck(server);
             return Health::Unavailable;
         };

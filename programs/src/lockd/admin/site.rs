@@ -12,7 +12,7 @@ use super::latency::Latency;
 use super::{events, metrics};
 use crate::lockd::http::answer::{Answer, JSON, text, typed};
 use crate::view::status::member_state;
-use lockservice::clerk::{RoleName, ServerStatus};
+use lockservice::clerk::ServerStatus;
 use lockservice::internals::server::Observer;
 use lockservice::transport::Network;
 
@@ -114,10 +114,7 @@ impl Site {
 
 /// Whether a server should get new clients.
 fn is_ready(status: &ServerStatus) -> bool {
-    status.role != RoleName::Starting
-        && !status.unconfirmed
-        && !status.stopping
-        && status.opens_in.is_none()
+    status.unready().is_none()
 }
 
 fn state(status: &ServerStatus) -> String {
@@ -144,6 +141,7 @@ fn state(status: &ServerStatus) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use lockservice::clerk::RoleName;
     use lockservice::types::ServerId;
 
     #[test]
