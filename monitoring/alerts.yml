@@ -207,8 +207,9 @@ groups:
         annotations:
           summary: "The data of {{ $labels.instance }} would not survive a restart"
           description: >-
-            Its files are lost or damaged, and its memory may be the last copy. Run
-            `lockc backup FILE` now, and restart no server. `lockc status` names the file.
+            Its files are lost or damaged, and its memory may be the last copy. Stop no
+            server yet. Start any members that are down, and then run `lockc backup FILE`.
+            `lockc status` names the file.
 
       - alert: LockdSnapshotDamaged
         expr: increase(lockd_snapshot_read_errors_total[1h]) > 0

@@ -232,8 +232,9 @@ tests:
             exp_annotations:
               summary: The data of a would not survive a restart
               description: >-
-                Its files are lost or damaged, and its memory may be the last copy. Run
-                `lockc backup FILE` now, and restart no server. `lockc status` names the file.
+                Its files are lost or damaged, and its memory may be the last copy. Stop no
+                server yet. Start any members that are down, and then run `lockc backup FILE`.
+                `lockc status` names the file.
       - { alertname: LockdSnapshotDamaged, eval_time: 1m, exp_alerts: [] }
       - alertname: LockdSnapshotDamaged
         eval_time: 2m

@@ -89,6 +89,8 @@ struct ServerLine {
 struct Known {
     /// None while it is starting.
     cluster: Option<String>,
+    #[serde(skip)]
+    advertised: String,
     role: &'static str,
     /// A primary without a backup.
     alone: bool,
@@ -180,6 +182,10 @@ struct Member {
     state: &'static str,
     /// Whether this member itself is in sync. A leader's `in_sync` is about all members.
     up_to_date: bool,
+    /// After a restart, a member has only the state of its snapshot until a leader says how much of
+    /// its log is committed. Its counts of locks and clients mean nothing then.
+    #[serde(skip_serializing_if = "Not::not")]
+    has_old_state: bool,
     term: u64,
     leader: Option<String>,
     last: Option<u64>,
@@ -414,6 +420,7 @@ impl Member {
                 && !is_missed
                 && !server.stopping
                 && server.data_fault.is_none(),
+            has_old_state: member_state(server) == NO_LEADER && status.applied < status.last,
             term: status.term.0,
             leader: status.leader.map(|leader| leader.to_string()),
             last: status.last,
@@ -426,12 +433,6 @@ impl Member {
             snapshot_age_seconds: status.snapshot_age.map(|age| age.as_secs()),
             members: status.members,
         }
-    }
-
-    /// After a restart, a member has only the state of its snapshot until a leader says how much of
-    /// its log is committed.
-    fn has_old_state(&self) -> bool {
-        self.state == NO_LEADER && self.applied < self.last
     }
 
     /// In the order of [`MEMBER_ROWS`].
@@ -459,6 +460,7 @@ impl Known {
         let token_lead = status.highest_token.zip(status.tokens_ahead);
         Self {
             cluster: status.cluster.map(|cluster| cluster.to_string()),
+            advertised: status.address.clone(),
             role: role_name(status.role),
             alone: status.role == RoleName::Standalone,
             view: status.view.map(|view| view.number),
@@ -534,7 +536,7 @@ impl Known {
             None if self.sync_received_locks.is_some() => ("syncing", false),
             None => (self.role, self.in_sync),
         };
-        let is_known = !self.member.as_ref().is_some_and(Member::has_old_state);
+        let is_known = !self.member.as_ref().is_some_and(|it| it.has_old_state);
         let figure = |it: u64| {
             if is_known {
                 it.to_string()

@@ -44,7 +44,8 @@ impl Shared {
                 Err(FormError::Belongs { address, cluster }) => {
                     tracing::warn!(
                         "not bootstrapping: {address} already belongs to cluster {cluster}; add \
-                         this server with `lockc members add {}`",
+                         this server with `lockc members add {}`. If it has lost its data, first \
+                         remove its old member with `lockc members remove`",
                         self.address
                     );
                     break;

@@ -41,6 +41,8 @@ struct Faults {
     /// Where the log or the identity is damaged.
     damaged: Option<String>,
     unreadable: Option<Unreadable>,
+    /// Whether the member was removed from its cluster, so that nobody needs its data.
+    is_removed: bool,
 }
 
 /// The current snapshot cannot be read.
@@ -70,14 +72,23 @@ impl DataHealth {
         let faults = self.faults();
         let unreadable = faults.unreadable.as_ref().map(|it| &it.problem);
         let in_log = faults.lost.as_ref().or(faults.damaged.as_ref());
-        in_log.or(unreadable).map(|it| advised(it))
+        let problem = in_log.or(unreadable).filter(|_| !faults.is_removed);
+        problem.map(|it| advised(it))
+    }
+
+    fn report(&self, problem: &str) {
+        if !self.faults().is_removed {
+            tracing::error!("{}", advised(problem));
+        }
     }
 
     /// Looks for the member's files for as long as it runs. A slow disk only delays the next look.
-    pub(super) async fn watch(&self, files: &NeededFiles) {
+    pub(super) async fn watch(&self, files: &NeededFiles, is_removed: impl Fn() -> bool) {
         let mut quiet_until = Instant::now();
         loop {
             sleep(CHECK_INTERVAL).await;
+            let is_removed = is_removed();
+            self.faults().is_removed = is_removed;
             let files = files.clone();
             let Ok(checked) = self.snapshots.disk().run(move || files.check()).await else {
                 return;
@@ -91,7 +102,7 @@ impl DataHealth {
             let was_lost = std::mem::replace(&mut self.faults().lost, lost.clone()).is_some();
             match lost {
                 Some(problem) if !was_lost || Instant::now() >= quiet_until => {
-                    tracing::error!("{}", advised(&problem));
+                    self.report(&problem);
                     quiet_until = Instant::now() + RETRY_INTERVAL;
                 }
                 None if was_lost => tracing::info!("the member's files are at their paths again"),
@@ -139,7 +150,7 @@ impl DataHealth {
         let found = checked.err().map(|error| error.problem());
         let was_damaged = std::mem::replace(&mut self.faults().damaged, found.clone()).is_some();
         match &found {
-            Some(problem) => tracing::error!("{}", advised(problem)),
+            Some(problem) => self.report(problem),
             None if was_damaged => tracing::info!("the member no longer needs the damaged file"),
             None => {}
         }
@@ -209,7 +220,7 @@ impl DataHealth {
 fn advised(problem: &str) -> String {
     format!(
         "the member's data would not survive a restart: {problem}. Its memory may be the last \
-         copy, so run `lockc backup FILE` now, and restart no server. See \"Lost or damaged \
-         files\" in the manual"
+         copy, so stop no server yet. Start any members that are down, and then run \
+         `lockc backup FILE`. See \"Lost or damaged files\" in the manual"
     )
 }

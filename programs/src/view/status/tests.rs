@@ -605,11 +605,11 @@ fn the_table_has_no_locks_for_a_member_that_waits_for_a_leader_to_apply_its_log(
 }
 
 #[test]
-fn a_server_that_was_paused_and_is_unconfirmed_is_told() {
+fn a_server_that_was_frozen_and_is_unconfirmed_is_told() {
     let status = ClusterStatus::new(&pair(|primary, _| primary.unconfirmed = true));
     let table = status.table(None);
-    assert!(table.contains("A was paused"), "{table}");
-    assert!(!table.contains("B was paused"), "{table}");
+    assert!(table.contains("A was frozen"), "{table}");
+    assert!(!table.contains("B was frozen"), "{table}");
 }
 
 #[test]
@@ -692,6 +692,27 @@ fn an_unreachable_address_is_called_no_member_unless_the_leader_misses_one() {
     }
 }
 
+#[test]
+fn an_emptied_member_is_told_to_be_removed_before_it_is_added() {
+    for (address, was_member) in [("host-B:5100", true), ("other:5100", false)] {
+        let mut leader = status(ServerId::A, RoleName::Leader);
+        leader.member = Some(member(1, 1));
+        let peers = json!([{"member": 2, "address": address, "is_reachable": false}]);
+        leader.peers = serde_json::from_value(peers).expect("peers");
+        let mut empty = status(ServerId::B, RoleName::Starting);
+        empty.member = Some(member(9, 0));
+        empty.cluster = None;
+        let reports = [
+            report(ServerId::A, Ok(leader)),
+            report(ServerId::B, Ok(empty)),
+        ];
+        let table = ClusterStatus::new(&reports).table(None);
+        assert!(table.contains("`lockc members add host-B:5100`"), "{table}");
+        let removes = table.contains("`lockc members remove 00000002`, and then");
+        assert_eq!(removes, was_member, "{table}");
+    }
+}
+
 /// Returns the verdict on a cluster of `members`. Each letter stands for a listed server: `a` to
 /// `e` for a member without a leader, `0` for a server without data, and `-` for a silent one.
 fn verdict_without_leader(members: u64, listed: &str) -> String {
@@ -717,11 +738,13 @@ fn verdict_without_leader(members: u64, listed: &str) -> String {
 }
 
 #[test]
-fn a_member_without_its_files_forbids_a_restart_with_or_without_a_leader() {
+fn a_member_without_its_files_forbids_a_stop_and_a_backup_waits_for_a_leader() {
     let judge = |reports: &[ServerReport]| {
         let status = ClusterStatus::new(reports);
         let verdict = status.verdict();
-        assert!(verdict.ends_with("restart no server."), "{verdict}");
+        assert!(verdict.contains("stop no server"), "{verdict}");
+        let starts_others = verdict.contains("Start the members that are down, and then run");
+        assert_eq!(starts_others, !status.serves, "{verdict}");
         status.serves
     };
     let mut state = status(ServerId::B, RoleName::Follower);

@@ -66,9 +66,27 @@ async fn a_member_reports_a_lost_identity_within_15_seconds_and_goes_on_serving(
         let fault = status.data_fault.unwrap();
         assert!(fault.contains("identity was deleted") && !status.in_sync);
     }
-    assert_eq!(log.text().matches("`lockc backup FILE` now").count(), 2);
+    assert_eq!(log.text().matches("`lockc backup FILE`").count(), 2);
     assert!(follower.clerk(&network).await.lock("a").await.unwrap());
     assert_eq!(leader.leads().await, Some(3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_removed_member_no_longer_warns_of_its_files() {
+    let (network, _, [leader, follower, _third]) = cluster().await;
+    follower.disk.forget("identity");
+    sleep(Duration::from_secs(15)).await;
+    let status = follower.status(&network).await;
+    assert!(status.data_fault.is_some());
+    let removing = leader
+        .administrator
+        .remove(without_deadline(), status.member.unwrap().id);
+    removing.await.unwrap().unwrap();
+    sleep(Duration::from_secs(15)).await;
+    let log = Log::record(Level::ERROR);
+    sleep(Duration::from_mins(2)).await;
+    assert_eq!(follower.status(&network).await.data_fault, None);
+    assert!(!log.text().contains("lockc backup"), "{}", log.text());
 }
 
 #[tokio::test(start_paused = true)]

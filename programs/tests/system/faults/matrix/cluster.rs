@@ -300,7 +300,7 @@ rows! {
         Told {
             verdict: "the data of a member would not survive a restart",
             details: &["was deleted"],
-            logs: &[(Follower, "ERROR*run `lockc backup FILE` now")],
+            logs: &[(Follower, "ERROR*run `lockc backup FILE`")],
             ..FOLLOWER_OUT
         },
         async |site| {

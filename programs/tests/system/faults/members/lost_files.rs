@@ -47,7 +47,7 @@ async fn members_whose_directories_are_deleted_say_so_and_serve_until_they_are_s
         fs::remove_dir_all(group.data_dir(member)).expect("it is there");
     }
     for member in 0..3 {
-        group.logs(member, "run `lockc backup FILE` now").await;
+        group.logs(member, "run `lockc backup FILE`").await;
         let metrics = group.get(member, "/metrics").await.body;
         assert!(metrics.contains("\nlockd_data_at_risk 1"), "{metrics}");
     }
