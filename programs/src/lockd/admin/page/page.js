@@ -86,12 +86,13 @@ class Source {
   }
 }
 
-const api = (name, query = {}) => `/api/v1/${name}?${new URLSearchParams(query)}`;
+// Paths are relative, so that the page works behind the path prefix of a proxy.
+const api = (name, query = {}) => `api/v1/${name}?${new URLSearchParams(query)}`;
 const listing = (name, query) => () => api(name, { ...query, prefix: byId("prefix").value });
 const ofChosen = (name) => () => chosen && api(name, { name: chosen });
 
 // A status may take seconds, so the server's own figures are what finds a hung or cut-off server.
-const readiness = new Source(null, () => "/readyz", () => {}, SILENCE);
+const readiness = new Source(null, () => "readyz", () => {}, SILENCE);
 const showLatency = (periods) => views.showLatency(periods, isServing());
 const latency = new Source("latency", () => api("latency"), showLatency, SILENCE);
 const events = new Source("events", () => api("events"), views.showEvents, SILENCE);
@@ -229,6 +230,12 @@ document.addEventListener("keydown", ({ key, target }) => {
 });
 // The panel ends the document, so Tab would lead from there to the top of the page.
 byId("panel-end").addEventListener("focus", () => byId("close").focus());
+// Shift+Tab would lead from the panel's first button to the end of the page, and scroll there.
+byId("close").addEventListener("keydown", (event) => {
+  if (event.key !== "Tab" || !event.shiftKey) return;
+  event.preventDefault();
+  [...byId("panel").querySelectorAll("button")].at(-1).focus();
+});
 byId("prefix").addEventListener("input", () => {
   window.history.replaceState(null, "", currentUrl());
   followUrl();

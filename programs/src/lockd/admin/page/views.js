@@ -38,7 +38,7 @@ const span = (seconds) => {
 };
 
 const since = (moment) => (moment == null ? "-" : span(serverTime - moment));
-const date = (moment) => new Date(moment * 1000).toLocaleString();
+const date = (moment) => new Date(moment * 1000).toLocaleString([], { timeZoneName: "short" });
 const askedAt = (grant) => grant.since - (grant.waited_seconds ?? 0);
 const micros = (us) => (us < 1000 ? `${us.toFixed(0)} us` : `${(us / 1000).toFixed(1)} ms`);
 const who = (entry) => entry.session_name ?? `${entry.client}/${entry.session}`;
@@ -101,8 +101,8 @@ const judge = ({ silence, isServing, status }) => {
   }
   if (status && (isServing || !status.serves)) return [...health(status), status.messages];
   if (isServing) return ["unknown", null, ["Asking the servers"]];
-  // A status that says "whole" has been overtaken.
-  const others = status && !status.whole ? status.messages : [];
+  // The status has been overtaken, so its verdict, which is the last message, no longer holds.
+  const others = status?.messages.slice(0, -1) ?? [];
   return ["broken", "NOT serving here", [...others, "lockd does not serve here."]];
 };
 
@@ -150,8 +150,7 @@ export const showServers = (status = { servers: [] }) => {
       ? it.member?.state ?? it.role + (it.alone ? " (alone)" : "")
       : "syncing";
     const isInSync = it.member?.up_to_date ?? it.in_sync;
-    // After a restart, a member has only the state of its snapshot until it has a leader.
-    const isOld = role === "no leader" && (it.member.applied ?? -1) < (it.member.last ?? -1);
+    const isOld = it.member?.has_old_state;
     const ifKnown = (figure) => (it.cluster && it.op > 0 && !isOld ? figure : null);
     const made = row([
       name, it.address, role, isInSync ? "yes" : "no",
@@ -177,7 +176,7 @@ export const showLocks = ({ locks, truncated } = { locks: [] }) => {
   locks.sort((a, b) => isDeadlocked(b) - isDeadlocked(a) || b.waiters - a.waiters);
   announce(byId("count"), truncated
     ? `The ${locks.length} most contended of those searched. Enter a name prefix to see others.`
-    : `${locks.length} held`);
+    : `${locks.length} held, without the records of jobs`);
   showRows("locks", locks.map((lock) => {
     const [first, ...others] = lock.holders;
     const isPartial = lock.holders.length >= LISTED_HOLDERS;
@@ -370,7 +369,7 @@ export const showEvents = (events = []) => {
     const { timestamp, level, message, ...fields } = event;
     delete fields.target;
     const details = Object.entries(fields).map(([name, value]) => `${name}=${value}`);
-    const time = new Date(timestamp).toLocaleString();
+    const time = date(new Date(timestamp) / 1000);
     const text = prose(message ?? "");
     text.append(escaped(["", ...details].join(" ")));
     return row([time, level.toLowerCase(), text]);
