@@ -17,6 +17,16 @@
 //! [`Clerk::request`] has the options, such as a timeout. The page of [`Clerk`] leads from each
 //! task to its method.
 //!
+//! Three parts make a call survive the failure of a server:
+//!
+//! 1. [`LockService`] is the tarpc trait that every server offers.
+//! 2. A primary's [forwarder] sends each operation to the backup, and only then does it reply.
+//! 3. The clerk's [retry] repeats an unanswered call at the other server, under the same number. A
+//!    server that has executed the call returns the recorded result, so nothing runs twice.
+//!
+//! [forwarder]: ../src/lockservice/engine/pair/forwarder.rs.html
+//! [retry]: ../src/lockservice/clerk/call/failover.rs.html
+//!
 //! There are two engines. A Raft *cluster* of three or five servers keeps the locks on disk: use it
 //! for everything that must not be granted twice. A primary-backup *pair* keeps them in memory: use
 //! it on one reliable network, if you can accept [its limits](#limits-of-a-pair). A [`Clerk`] is
@@ -54,7 +64,7 @@
 //!
 //! # Limits
 //!
-//! - **A lease does not stop a process**, with either engine. A holder that pauses for longer than
+//! - **A lease does not stop a process**, with either engine. A holder that freezes for longer than
 //!   its lease may write late; a fencing token lets the resource refuse that write ([`fencing`]).
 //! - A cluster needs two of three members, or three of five, that can all reach each other.
 //! - Without certificates there is no authentication and no encryption: anyone who reaches the port
