@@ -8,9 +8,9 @@ use tokio::process::Command;
 use tokio::time::sleep;
 
 use super::Run;
-use super::client::Interface;
+use super::costs::Costs;
 use super::features::Feature;
-use super::sizes::Costs;
+use super::interface::Interface;
 use super::stalls::{self, LONGEST_STEP, StallMeter};
 use crate::calls::Bystander;
 use crate::deployment::{Deployment, Engine, Fault};

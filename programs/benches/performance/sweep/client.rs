@@ -5,28 +5,10 @@ use std::path::Path;
 use super::Run;
 use super::features::{Feature, LOCK, names};
 use super::http::HttpClient;
+use super::interface::{Interface, Mode};
 use super::lines::LineClient;
 use super::rust::RustClient;
 use crate::deployment::Deployment;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum Interface {
-    Rust,
-    Lockc,
-    Python,
-    Node,
-    Http,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum Mode {
-    Exclusive,
-    Shared,
-    Counted,
-}
-
-/// The size of a counted lock.
-pub(super) const PERMITS: u32 = 2;
 
 pub(super) enum Client {
     Rust(RustClient),

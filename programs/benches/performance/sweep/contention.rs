@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 
 use super::Run;
-use super::client::{Client, Mode};
+use super::client::Client;
 use super::features::LOCK;
+use super::interface::Mode;
 use crate::name;
 
 const CLIENTS: [usize; 5] = [1, 2, 3, 4, 16];

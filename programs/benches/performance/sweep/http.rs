@@ -6,8 +6,8 @@ use lockservice_test_support::http::{Connection, Request};
 use serde_json::Value;
 use uuid::Uuid;
 
-use super::client::{Mode, PERMITS};
 use super::features::{Feature, LOCK, PREFIX};
+use super::interface::{Mode, PERMITS};
 use crate::deployment::Deployment;
 
 /// Sends `METHOD PATH` with its parameters in the query, and returns the JSON of its success.

@@ -11,8 +11,8 @@ use tokio::process::{Child, ChildStdin, ChildStdout};
 use uuid::Uuid;
 
 use super::Options;
-use super::client::{Interface, Mode, PERMITS};
 use super::features::{Feature, LOCK, PREFIX, names};
+use super::interface::{Interface, Mode, PERMITS};
 use crate::deployment::Deployment;
 use crate::{name, process};
 

@@ -6,10 +6,12 @@
 mod backups;
 mod client;
 mod contention;
+mod costs;
 mod crowd;
 mod events;
 mod features;
 mod http;
+mod interface;
 mod lines;
 mod rust;
 mod sizes;
@@ -18,8 +20,8 @@ mod stalls;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use self::client::Interface;
 use self::features::Feature;
+use self::interface::Interface;
 use crate::deployment::{Deployment, Engine, Plan};
 use crate::{Common, name};
 

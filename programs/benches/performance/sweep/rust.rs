@@ -4,8 +4,8 @@ use lockservice::{Clerk, LockGuard};
 use tokio::task::JoinSet;
 use uuid::Uuid;
 
-use super::client::{Mode, PERMITS};
 use super::features::{DAY, Feature, LOCK, PREFIX, names, run_job};
+use super::interface::{Mode, PERMITS};
 
 pub(super) struct RustClient {
     clerk: Clerk,
