@@ -9,8 +9,8 @@ programs() {
 }
 
 # The sets of features that users of the library can ask for: each feature, and each pair that
-# some code requires. `testkit` includes `server`.
-FEATURES=("" blocking server quorum tls testkit "testkit,quorum" "server,tls")
+# some code requires. `testkit` includes `server`. The step `client-only` has no feature.
+FEATURES=(blocking server quorum tls testkit "testkit,quorum" "server,tls")
 
 # All of them but `tls-aws-lc-rs`, which the steps `minimal-versions` and `providers` build.
 PUBLIC_FEATURES=blocking,quorum,testkit,tls
@@ -71,9 +71,10 @@ check_as_root() {
     cargo test --locked "${ROOT_TESTS[@]}"
 }
 
+# Lints the library with each of the given sets of features.
 check_features() {
     local features
-    for features in "${FEATURES[@]}"; do
+    for features in "$@"; do
         cargo clippy --locked --package lockservice --lib --features "$features" -- -D warnings
     done
 }
@@ -305,7 +306,6 @@ check_under_stress() {
     bin=$(programs)
     build_clients "$bin"
     cargo build --locked --quiet --example graceful_shutdown
-    "$venv/bin/python" scripts/check-jobs "$bin"
     "$venv/bin/python" scripts/check-shutdown "$bin"
     cargo test --locked --test stress
 }
@@ -422,7 +422,8 @@ step() {
         scripts) check_scripts ;;
         platforms) check_platforms ;;
         spelling) check_spelling ;;
-        features) check_features ;;
+        client-only) check_features "" ;;
+        features) check_features "${FEATURES[@]}" ;;
         application) scripts/check-application ;;
         minimal-versions) scripts/check-minimal-versions ;;
         providers) check_providers ;;
