@@ -82,7 +82,8 @@ def _renew(session: str, token: int, lease: int, renewed: float, done: threading
             if token not in ask("POST", "/v1/sessions/renew", session, timeout, 1)["tokens"]:
                 return
             renewed = sent  # the lease runs from the request, however late the reply is
-            done.wait(lease / 6)
+            # A pair that has lost its state grants the lock again after 5 s, whatever the lease.
+            done.wait(min(lease / 6, 2))
 
 
 def _is_lost(session: str, token: int) -> bool:

@@ -166,15 +166,16 @@ signal_job() {
 }
 
 # Renews the lease at one server until the watchdog is gone. Prints "lost", or when each successful
-# renewal was sent: the lease runs from then, however late the reply is.
+# renewal was sent: the lease runs from then, however late the reply is. It renews every 2 s
+# whatever the lease, because a pair that has lost its state grants the lock again after 5 s.
 renew_at() {
-    _due=$((_sent + _lease / 5))
+    _due=$((_sent + 2))
     while sleep 1 && echo; do
         if ! is_before "$_due" && request "$1/v1/sessions/renew" $((_lease / 3)) -X POST; then
             case $_reply in
                 *'"tokens"'*' 200')
                     if reply_has_token; then echo "$_sent"; else echo lost; fi
-                    _due=$((_sent + _lease / 5))
+                    _due=$((_sent + 2))
                     ;;
                 *' 410') echo lost ;;
             esac

@@ -257,6 +257,27 @@ async fn one_responding_server_keeps_the_lock_and_the_place_in_the_queue() {
     tokio::join!(case("sh", SHELL), case("py", PYTHON));
 }
 
+/// A pair that has lost its state waits for the old holders only for 5 s, whatever their lease.
+#[tokio::test]
+async fn the_examples_notice_a_loss_long_before_their_lease_is_due() {
+    let Some(api) = start(Group::pair()).await else {
+        return;
+    };
+    let scripts = [
+        r#"LOCK_LEASE_SECONDS=3600 exec sh lock.sh a sh -c 'echo $LOCK_TOKEN; exec sleep 3600'"#,
+        "exec python3 -uBc 'import lock, time
+with lock.lock(\"b\", lease_seconds=3600) as token: time.sleep(1); print(token); time.sleep(3600)'",
+    ];
+    for (name, script) in ["a", "b"].into_iter().zip(scripts) {
+        let mut job = Job::start(&api.urls(), name, script);
+        let token = format!("--token={}", job.token().await);
+        let mut breaking = api.group.lockc(&["break", name, &token, "--reason=test"]);
+        breaking.assert().success();
+        let (_, _, err) = job.finish().await;
+        assert!(err.contains("the lock was lost"), "{script}: {err}");
+    }
+}
+
 #[tokio::test]
 async fn a_forked_child_that_exits_leaves_the_lock_to_its_parent() {
     let Some(api) = start(Group::pair()).await else {
