@@ -2,6 +2,7 @@
 //! test runs on a pair and on a cluster at the same time.
 
 mod any;
+mod crashes;
 mod entrypoint;
 mod help;
 mod once;
@@ -131,6 +132,12 @@ impl Group {
 
     async fn kill_leader(&self) {
         self.signal(self.leader().await, rustix::process::Signal::KILL);
+    }
+
+    async fn wait_until_held(&self, name: &str) {
+        let clerk = self.clerk().await;
+        let is_held = async || clerk.show(name).await.expect("an answer").is_held();
+        wait_until("the lock is held", TIMEOUT, is_held).await;
     }
 
     async fn has_waiters(&self, name: &str, count: u64) {
