@@ -31,7 +31,9 @@ pub(crate) fn ago(time: UnixTime, now: SystemTime) -> String {
 /// `ops@ws 2 days ago: new schema`, if `holder` is a pause. One that ends also says when.
 pub(crate) fn pause(holder: &QueueEntryInfo, now: SystemTime) -> Option<String> {
     let pause = Pause::of(holder)?;
-    let left = holder.retained_for.filter(|it| *it != Lifetime::FOREVER.duration());
+    let left = holder
+        .retained_for
+        .filter(|it| *it != Lifetime::FOREVER.duration());
     let left = left.map_or_default(|it| format!(", {} left", roughly(it)));
     let since = ago(pause.since, now);
     let reason = escaped(pause.reason);
