@@ -259,7 +259,7 @@ pub const LEASE: Duration = Duration::from_secs(10);
 
 /// The longest lease of a session that holds nothing and waits for a lock: how long a dead waiter
 /// can delay a queue. The default lease, which outlasts a failover.
-pub const WAITER_LEASE: Duration = LEASE;
+pub(crate) const WAITER_LEASE: Duration = LEASE;
 
 /// How many times a session is renewed within a lease. A server also answers a `poll` after that
 /// part of the lease at the latest. Four: a holder can wait as long for a slow server, and still

@@ -11,8 +11,7 @@ use serde::{Serialize, Serializer};
 use super::history::GrantView;
 use super::locks::{QueueEntryView, is_false};
 use crate::records::Success;
-use lockservice::inspect::{EndedGrant, GrantEnd, History, LockInfo, QueueEntryInfo, RunOutcome};
-use lockservice::internals::config::WAITER_LEASE;
+use lockservice::inspect::{EndedGrant, History, LockInfo, QueueEntryInfo, RunOutcome};
 use lockservice::internals::record::{KeyOrPeriod, split};
 use lockservice::internals::service::Pause;
 use lockservice::types::UnixTime;
@@ -89,18 +88,6 @@ impl Job {
             token.map_or(at > run.until.0, |token| token > run.token)
         })
     }
-
-    /// Whether `grant` went to a waiter that had died while the last success ran. Such a grant
-    /// expires within the time for which a silent waiter is kept, and a run would renew it.
-    fn is_dead_waiter(&self, grant: &EndedGrant) -> bool {
-        let waited = grant.waited.map_or(0, |it| it.as_secs());
-        let asked_at = grant.since.0.saturating_sub(waited);
-        let last = self.last_success.as_ref();
-        grant.end == GrantEnd::Expired
-            && grant.held() <= WAITER_LEASE
-            && waited > 0
-            && last.is_some_and(|it| asked_at <= it.success.at)
-    }
 }
 
 impl<'a> Jobs<'a> {
@@ -146,9 +133,7 @@ impl<'a> Jobs<'a> {
             self.include(name.as_str());
         }
         for run in runs {
-            if let Some(job) = self.by_name.get_mut(run.name.as_str())
-                && !job.is_dead_waiter(&run)
-            {
+            if let Some(job) = self.by_name.get_mut(run.name.as_str()) {
                 let is_current =
                     run.outcome == Some(RunOutcome::Succeeded) || !job.has_succeeded_since(&run);
                 job.last_run = is_current.then_some(run);

@@ -55,19 +55,12 @@ fn the_last_run_is_the_last_reported_or_lost_grant_unless_a_success_has_followed
     }
 }
 
+/// The history cannot tell a waiter that had died from a run that crashed at its start.
 #[test]
-fn a_waiter_that_died_during_a_success_is_no_failed_run() {
+fn an_expiry_right_after_a_success_is_a_failed_run() {
     let record = ended("j/.once/k", 100, &json!({"end": "retention_ended"}));
-    for (since, waited, held, is_failing) in [
-        (101, 5, 10, false),
-        (101, 5, 11, true),
-        (106, 5, 10, true),
-        (100, 0, 10, true),
-    ] {
-        let waited = json!({"secs": waited, "nanos": 0});
-        let fields =
-            json!({"end": "expired", "since": since, "until": since + held, "waited": waited});
-        let jobs = view(vec![record.clone(), ended("j", 200, &fields)]).jobs;
-        assert_eq!(jobs[0].failed_run().is_some(), is_failing, "{fields}");
-    }
+    let waited = json!({"secs": 5, "nanos": 0});
+    let fields = json!({"end": "expired", "since": 101, "until": 111, "waited": waited});
+    let jobs = view(vec![record, ended("j", 200, &fields)]).jobs;
+    assert!(jobs[0].failed_run().is_some());
 }

@@ -106,25 +106,6 @@ async fn a_waiter_that_finds_its_job_done_reports_no_run() {
 }
 
 #[tokio::test]
-async fn a_waiter_that_dies_during_a_success_raises_no_alarm() {
-    on_both_engines(async |group| {
-        let mut first = group.start_script(&format!("{RUN} 1 job -- sh -c 'echo begun; cat'"));
-        first.line().await;
-        let mut waiter = group.start_script(&format!("exec {RUN} 1 job -- false"));
-        group.has_waiters("job", 1).await;
-        // The history counts a wait in whole seconds.
-        output(&group, "sleep 1.1").await;
-        waiter.send(Signal::KILL);
-        waiter.exited().await;
-        Ended::of(first).await.expect(0, "");
-        let has_expired = async || output(&group, "lockc history").await.contains("expired");
-        wait_until("the waiter's grant has expired", TIMEOUT, has_expired).await;
-        output(&group, "lockc jobs check --failing").await;
-    })
-    .await;
-}
-
-#[tokio::test]
 async fn the_monitor_says_why_a_job_is_overdue() {
     on_both_engines(async |group| {
         let says = async |cause: &str| {
