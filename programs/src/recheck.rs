@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
-use lockservice::clerk::{ServerReport, status_at};
+use lockservice::clerk::{ServerReport, ServerStatus, status_at};
 use lockservice::transport::Network;
 
-/// Whether the replies may be outdated: not all servers have replied, nor a majority that includes
-/// the leader.
+/// Whether the replies may be outdated, as they do not show a majority with its leader. That also
+/// holds if all have replied: a frozen leader may have done so only after its successor's election.
 pub(crate) fn needs_recheck(reports: &[ServerReport]) -> bool {
-    let replied = reports.iter().filter(|it| it.status.is_ok()).count();
-    let leads = |report: &ServerReport| report.status.as_ref().is_ok_and(|it| it.role.leads());
-    replied < reports.len() && !(2 * replied > reports.len() && reports.iter().any(leads))
+    let mut replies = reports.iter().filter_map(|it| it.status.as_ref().ok());
+    let has_majority = 2 * replies.clone().count() > reports.len();
+    !(has_majority && replies.any(ServerStatus::executes_requests))
 }
 
 /// Asks the servers that have replied a second time.

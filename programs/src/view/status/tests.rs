@@ -831,3 +831,22 @@ fn a_server_that_tells_no_time_is_left_out_of_the_comparison() {
     let offsets = [0, 1, 2].map(|it| json["servers"][it]["clock_offset_seconds"].as_f64());
     assert_eq!(offsets, [Some(-60.0), None, None]);
 }
+
+/// A frozen leader can reply last, when the replies of the others are from before their election.
+#[test]
+fn replies_without_a_confirmed_leader_are_asked_for_again_even_if_none_is_missing() {
+    for (role, unconfirmed, is_outdated) in [
+        (RoleName::Follower, false, true),
+        (RoleName::Leader, true, true),
+        (RoleName::Leader, false, false),
+    ] {
+        let mut first = status(ServerId::A, role);
+        first.unconfirmed = unconfirmed;
+        let second = status(ServerId::B, RoleName::Follower);
+        let reports = [
+            report(ServerId::A, Ok(first)),
+            report(ServerId::B, Ok(second)),
+        ];
+        assert_eq!(crate::recheck::needs_recheck(&reports), is_outdated);
+    }
+}
