@@ -41,7 +41,7 @@ struct Faults {
     /// Where the log or the identity is damaged.
     damaged: Option<String>,
     unreadable: Option<Unreadable>,
-    /// Whether the member was removed from its cluster, so that nobody needs its data.
+    /// Whether the member was removed from its cluster, so that its faults are not logged.
     is_removed: bool,
 }
 
@@ -72,8 +72,7 @@ impl DataHealth {
         let faults = self.faults();
         let unreadable = faults.unreadable.as_ref().map(|it| &it.problem);
         let in_log = faults.lost.as_ref().or(faults.damaged.as_ref());
-        let problem = in_log.or(unreadable).filter(|_| !faults.is_removed);
-        problem.map(|it| advised(it))
+        in_log.or(unreadable).map(|it| advised(it))
     }
 
     fn report(&self, problem: &str) {

@@ -58,7 +58,8 @@ impl QuorumHandle {
         } else {
             diagnosis.is_caught_up
         };
-        let data_fault = self.0.health.fault();
+        // Nobody needs the data of a removed member.
+        let data_fault = self.0.health.fault().filter(|_| !self.0.is_removed());
         ServerStatus {
             cluster: *self.0.cluster.borrow(),
             role,
