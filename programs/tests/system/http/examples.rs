@@ -264,7 +264,7 @@ async fn the_examples_notice_a_loss_long_before_their_lease_is_due() {
         return;
     };
     let scripts = [
-        r#"LOCK_LEASE_SECONDS=3600 exec sh lock.sh a sh -c 'echo $LOCK_TOKEN; exec sleep 3600'"#,
+        "LOCK_LEASE_SECONDS=3600 exec sh lock.sh a sh -c 'echo $LOCK_TOKEN; exec sleep 3600'",
         "exec python3 -uBc 'import lock, time
 with lock.lock(\"b\", lease_seconds=3600) as token: time.sleep(1); print(token); time.sleep(3600)'",
     ];
