@@ -200,9 +200,9 @@ export class Session {
 
   /** Frees whatever the session has of `name`: a grant, a place in the queue, or nothing. */
   async withdraw(name: string, outcome?: RunOutcome): Promise<void> {
-    // The outcome of a close applies to each lock of the session, also to a tainted one.
-    const mayClose =
-      outcome === undefined || this.#tainted.size === 0 || this.#ended.signal.aborted;
+    // The outcome of a close applies to each lock of the session, also to another tainted one.
+    const isOnlyName = this.#tainted.values().every((it) => it === name);
+    const mayClose = outcome === undefined || isOnlyName || this.#ended.signal.aborted;
     if ((this.size === 1 && mayClose) || this.#closing) return this.close(outcome);
     this.taint(name);
     await this.#release({ name }, outcome);
