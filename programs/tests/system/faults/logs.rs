@@ -314,10 +314,20 @@ async fn the_filter_of_the_manual_leaves_out_grants_that_were_only_passed_on() {
         }
         holder.close().await;
     };
-    let (used, ()) = tokio::join!(job.acquire_any(devices), free_both);
-    let used = used.expect("one is granted");
-    let token = used.token().get();
-    used.release().await.expect("it is held");
+    let mut run = bed.lockc(&[
+        "run",
+        "--any",
+        devices[0],
+        devices[1],
+        "--",
+        "printenv",
+        "LOCK_TOKEN",
+    ]);
+    let run = tokio::task::spawn_blocking(move || run.assert().success());
+    let (run, ()) = tokio::join!(run, free_both);
+    let token = parse(&String::from_utf8_lossy(
+        &run.expect("it has run").get_output().stdout,
+    ));
 
     let mut history = bed.lockc_json(&["history", "gpu/", "--json"]);
     let grants = history["grants"].as_array_mut().expect("a list");
@@ -329,5 +339,5 @@ async fn the_filter_of_the_manual_leaves_out_grants_that_were_only_passed_on() {
         .write_stdin(history.to_string())
         .output();
     let kept = parse(&String::from_utf8_lossy(&output.expect("jq runs").stdout));
-    assert_matches!(&kept[..], [only] if only["token"] == token, "{kept:?}");
+    assert_matches!(&kept[..], [only] if only["token"] == token[0], "{kept:?}");
 }

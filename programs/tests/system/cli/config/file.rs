@@ -91,7 +91,8 @@ async fn a_wrong_file_is_refused_with_its_line() {
 async fn the_example_of_the_manual_only_lacks_its_certificates() {
     let (_, manual) = MANUAL.split_once("```toml\n").expect("an example");
     let (example, _) = manual.split_once("```").expect("its end");
-    let (_, _, said) = TestDir::new(example)
+    // The package creates the directory of the logs.
+    let (_, _, said) = TestDir::new(&example.replace("/var/log/lockd/", ""))
         .ends(&["--config", "lockd.toml"])
         .await;
     let missing = "lockd: cannot read /etc/lockd/";
