@@ -234,7 +234,10 @@ class FirstYear:
     def upgrade_and_roll_back(self) -> None:
         page = sections("compatibility.md")
         self.install(page["Rolling upgrade"], NEXT_PACKAGE)
+        self.operate("lockc jobs pause reports/daily --reason rollback")
+        self.site.follow(page["Paused jobs"])
         self.install(page["Rollback"], PACKAGE)
+        self.operate("lockc unlock reports/daily")  # fails unless it is unowned
 
     def install(self, blocks: list[Block], package: str) -> None:
         def state() -> list[tuple[str, str]]:
