@@ -37,7 +37,7 @@ RUN_AS_ROOT=(
 # The tests that keep every core busy. They run one at a time, so that they starve no other.
 LOADS=(
     a_large_snapshot a_server_with_many_holders more_observers_than_a_connection
-    thousands_of_handshakes a_hundred_distant_clerks
+    thousands_of_handshakes a_hundred_distant_clerks records_take_no_more_memory
 )
 
 # Runs the README's test command as its reader does: without root, with the 256 descriptors of
