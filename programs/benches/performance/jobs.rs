@@ -39,7 +39,9 @@ async fn commands(engine: Engine, records: u64, directory: &Path) {
         let begun = Instant::now();
         let output = process::output(&mut lockc).expect(line);
         let time = begun.elapsed();
-        assert_eq!(output.lines().count() as u64, lines, "{line}");
+        // Notes follow the table of jobs after an empty line.
+        let rows = output.lines().take_while(|it| !it.is_empty());
+        assert_eq!(rows.count() as u64, lines, "{line}");
         time
     };
     println!(
