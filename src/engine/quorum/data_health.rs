@@ -41,8 +41,6 @@ struct Faults {
     /// Where the log or the identity is damaged.
     damaged: Option<String>,
     unreadable: Option<Unreadable>,
-    /// Whether the member was removed from its cluster, so that its faults are not logged.
-    is_removed: bool,
 }
 
 /// The current snapshot cannot be read.
@@ -75,19 +73,11 @@ impl DataHealth {
         in_log.or(unreadable).map(|it| advised(it))
     }
 
-    fn report(&self, problem: &str) {
-        if !self.faults().is_removed {
-            tracing::error!("{}", advised(problem));
-        }
-    }
-
     /// Looks for the member's files for as long as it runs. A slow disk only delays the next look.
     pub(super) async fn watch(&self, files: &NeededFiles, is_removed: impl Fn() -> bool) {
         let mut quiet_until = Instant::now();
         loop {
             sleep(CHECK_INTERVAL).await;
-            let is_removed = is_removed();
-            self.faults().is_removed = is_removed;
             let files = files.clone();
             let Ok(checked) = self.snapshots.disk().run(move || files.check()).await else {
                 return;
@@ -101,7 +91,7 @@ impl DataHealth {
             let was_lost = std::mem::replace(&mut self.faults().lost, lost.clone()).is_some();
             match lost {
                 Some(problem) if !was_lost || Instant::now() >= quiet_until => {
-                    self.report(&problem);
+                    report(&problem, is_removed());
                     quiet_until = Instant::now() + RETRY_INTERVAL;
                 }
                 None if was_lost => tracing::info!("the member's files are at their paths again"),
@@ -112,14 +102,18 @@ impl DataHealth {
 
     /// Reads the member's files once an hour, for as long as it runs. Members that have started
     /// together do so at different times, because their ids are random.
-    pub(super) async fn scrub(&self, me: MemberId) -> io::Result<Infallible> {
+    pub(super) async fn scrub(
+        &self,
+        me: MemberId,
+        is_removed: impl Fn() -> bool,
+    ) -> io::Result<Infallible> {
         let offset = u64::from(me.0) % (SCRUB_INTERVAL / 2).as_secs();
         let mut pause = SCRUB_INTERVAL.saturating_sub(Duration::from_secs(offset));
         loop {
             sleep(std::mem::replace(&mut pause, SCRUB_INTERVAL)).await;
             self.scrub_snapshot().await?;
             // The damage ends when a snapshot has replaced that part of the log.
-            while self.scrub_log().await? {
+            while self.scrub_log(&is_removed).await? {
                 sleep(RETRY_INTERVAL).await;
             }
         }
@@ -139,7 +133,7 @@ impl DataHealth {
     }
 
     /// Returns whether the log is damaged.
-    async fn scrub_log(&self) -> io::Result<bool> {
+    async fn scrub_log(&self, is_removed: impl Fn() -> bool) -> io::Result<bool> {
         let disk = self.snapshots.disk();
         let read = disk.clone();
         let (scrub, _goes_on) = Scrub::new();
@@ -149,7 +143,7 @@ impl DataHealth {
         let found = checked.err().map(|error| error.problem());
         let was_damaged = std::mem::replace(&mut self.faults().damaged, found.clone()).is_some();
         match &found {
-            Some(problem) => self.report(problem),
+            Some(problem) => report(problem, is_removed()),
             None if was_damaged => tracing::info!("the member no longer needs the damaged file"),
             None => {}
         }
@@ -213,6 +207,13 @@ impl DataHealth {
         if let Some(unreadable) = &mut self.faults().unreadable {
             unreadable.should_hand_over = false;
         }
+    }
+}
+
+/// Logs a problem, unless the member was removed from its cluster: then nobody needs its data.
+fn report(problem: &str, is_removed: bool) {
+    if !is_removed {
+        tracing::error!("{}", advised(problem));
     }
 }
 
