@@ -100,6 +100,9 @@ impl JobControl {
                 let wish = self.wish();
                 wish.is_certain = true;
                 wish.is_command_stopped |= is_command;
+                // An outer run is told again. The SIGCONT that let the group run has passed through
+                // it, and may have continued its sentinel before it saw that one stop.
+                wish.retry_at = None;
             }
             Some(by) if is_command => self.suspended(by),
             None if is_sentinel => {

@@ -324,6 +324,32 @@ async fn a_run_in_the_background_is_not_stopped_while_its_command_runs() {
     shell.shows("back it").await;
 }
 
+/// The SIGCONT of `fg` continues the outer run's sentinel before that run has seen it stop.
+#[tokio::test]
+async fn a_nested_prompt_that_began_while_the_outer_run_was_stopped_gets_the_terminal() {
+    let fixture = Fixture::new().await;
+    let mut shell = Shell::start(&fixture).await;
+    let gate = fixture.path("gate");
+    let script = format!(
+        "echo re\"\"ady; until [ -e {} ]; do sleep 0.01; done; {}",
+        gate.display(),
+        FIRST[1]
+    );
+    let nested = format!("{LOCKC} run --lease 1m x -- {LOCKC} run y timeout 1h");
+    shell.types(&format!("{nested} sh -c '{script}' &\n")).await;
+    shell.shows("ready").await;
+    let stop = "kill -STOP $!; echo pi\"\"ds $! $(pgrep -P $! lock-sentinel).\n";
+    shell.types(stop).await;
+    shell.shows("pids ").await;
+    let numbers = shell.shows(".").await;
+    let (outer, sentinel) = numbers.split_once(' ').expect("two numbers");
+    is_stopped(outer).await;
+    fs::write(gate, "").expect("a file");
+    is_stopped(sentinel).await;
+    shell.types("fg\nit\n").await;
+    shell.shows("back it").await;
+}
+
 #[tokio::test]
 async fn a_nested_prompt_that_reads_ctrl_c_itself_prevents_the_record_of_the_outer_job() {
     let fixture = Fixture::new().await;
