@@ -53,7 +53,14 @@ async fn start(group: Group, options: &[&str], quota: &str) -> Api {
         fs::write(&file, policy).expect("a file");
         options.push(format!("--access={}", file.display()));
     }
-    Api::start_on_sockets(group.with(&options)).await
+    let api = Api::start_on_sockets(group.with(&options)).await;
+    // `/whole` has asked each server as this user, and its connections may still count.
+    for server in 0..api.group.size() {
+        let parts = ["lockd_identity_usage", "connections"];
+        let is_unused = async || metric(&api, server, &parts).await == 0;
+        wait_until("no connection counts", TIMEOUT, is_unused).await;
+    }
+    api
 }
 
 /// The sum of the series that have all these parts.
