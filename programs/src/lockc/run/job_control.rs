@@ -97,12 +97,13 @@ impl JobControl {
         match status.stopping_signal() {
             Some(by) if for_terminal.contains(&by) && (is_command || is_sentinel) => {
                 self.has_forwarded_suspend = false;
+                // A group that stops again has had a SIGCONT, as from `fg`. It must come to rest
+                // anew, and an outer run must be told anew: the same SIGCONT may have continued
+                // that run's sentinel before its stop was seen.
+                self.wish.take_if(|it| it.retry_at.is_some());
                 let wish = self.wish();
                 wish.is_certain = true;
                 wish.is_command_stopped |= is_command;
-                // An outer run is told again. The SIGCONT that let the group run has passed through
-                // it, and may have continued its sentinel before it saw that one stop.
-                wish.retry_at = None;
             }
             Some(by) if is_command => self.suspended(by),
             None if is_sentinel => {
@@ -146,6 +147,10 @@ impl JobControl {
             // SIGTTIN tells the process that controls the terminal, such as the shell, that this
             // job wants the terminal.
             return self.suspend(Signal::TTIN);
+        }
+        if self.terminal.is_lent() {
+            // A nested run's request has crossed the loan, so there is nothing left to grant.
+            return self.sentinel.iter().for_each(Sentinel::resume);
         }
         if wish.retry_at.is_none() {
             self.tell_outer(Message::WantsTerminal);

@@ -44,6 +44,11 @@ impl Sentinel {
         Pid::from_child(&self.0)
     }
 
+    /// Continues a sentinel that was not reaped, and no other member of its group.
+    pub(super) fn resume(&self) {
+        let _ = kill_process(self.pid(), Signal::CONT);
+    }
+
     /// Ends a sentinel that was not reaped, at once.
     pub(super) fn kill(mut self) {
         let _ = self.0.kill().and_then(|()| self.0.wait());

@@ -5,11 +5,12 @@ use std::fs;
 use lockservice::Clerk;
 use lockservice_test_support::skip::skip_without_root;
 use lockservice_test_support::terminal::Terminal;
+use rustix::process::{Signal, kill_process};
 use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use super::fixture::{FROM_A_TERMINAL, is_continued, is_stopped};
+use super::fixture::{FROM_A_TERMINAL, is_asleep, is_continued, is_stopped, sentinel_of};
 use crate::support::fixture::Fixture;
 use crate::support::lockc::LOCKC;
 use crate::support::missing_namespaces;
@@ -261,12 +262,13 @@ async fn a_command_in_the_background_is_stopped_when_it_reads() {
 }
 
 /// Like runuser(1), it blocks the terminal's signals, and stops itself when its child has stopped.
-/// It is slow to do so.
+/// It works for about 40 ms before that, by the clock, so that a busy machine does not slow it.
 const ECHOES_STOPS: &str = r#"use POSIX;
 sigprocmask(SIG_BLOCK, POSIX::SigSet->new(SIGTTIN, SIGTTOU, SIGTSTP, SIGINT));
 my $child = fork or do { sigprocmask(SIG_SETMASK, POSIX::SigSet->new); exec @ARGV };
 while (waitpid($child, WUNTRACED) > 0 && WIFSTOPPED(${^CHILD_ERROR_NATIVE})) {
-    for (1 .. 1_000_000) {}
+    my $until = (POSIX::times)[0] + 4;
+    1 while (POSIX::times)[0] < $until;
     kill "STOP", $$;
 }
 exit($? >> 8);
@@ -338,16 +340,51 @@ async fn a_nested_prompt_that_began_while_the_outer_run_was_stopped_gets_the_ter
     let nested = format!("{LOCKC} run --lease 1m x -- {LOCKC} run y timeout 1h");
     shell.types(&format!("{nested} sh -c '{script}' &\n")).await;
     shell.shows("ready").await;
-    let stop = "kill -STOP $!; echo pi\"\"ds $! $(pgrep -P $! lock-sentinel).\n";
-    shell.types(stop).await;
-    shell.shows("pids ").await;
-    let numbers = shell.shows(".").await;
-    let (outer, sentinel) = numbers.split_once(' ').expect("two numbers");
-    is_stopped(outer).await;
+    shell.types("kill -STOP $!; echo pi\"\"d $!.\n").await;
+    shell.shows("pid ").await;
+    let outer = shell.shows(".").await;
+    is_stopped(&outer).await;
+    let sentinel = sentinel_of(&outer).await;
     fs::write(gate, "").expect("a file");
-    is_stopped(sentinel).await;
+    is_stopped(&sentinel.to_string()).await;
     shell.types("fg\nit\n").await;
     shell.shows("back it").await;
+}
+
+#[tokio::test]
+async fn a_nested_request_that_comes_after_the_loan_leaves_the_outer_sentinel_running() {
+    let fixture = Fixture::new().await;
+    let mut shell = Shell::start(&fixture).await;
+    let inner = format!("{LOCKC} run y sh -c \"read a; echo b\\\\ack; read b\"");
+    shell
+        .runs(&format!("echo pi\"\"d $PPID.; exec {inner}"))
+        .await;
+    shell.shows("pid ").await;
+    let outer = shell.shows(".").await;
+    shell.types("it\n").await;
+    shell.shows("back").await;
+    let sentinel = sentinel_of(&outer).await;
+    kill_process(sentinel, Signal::TTIN).expect("it exists");
+    is_asleep(sentinel).await;
+    shell.types("on\n").await;
+    shell.has_code(0).await;
+}
+
+/// The wait for the group's rest begins anew at `fg`, however long ago the prompt began.
+#[tokio::test]
+async fn an_old_prompt_in_the_background_works_below_a_slow_wrapper() {
+    let fixture = Fixture::new().await;
+    let path = fixture.path("runuser.pl");
+    fs::write(&path, ECHOES_STOPS).expect("a file");
+    let mut shell = Shell::start(&fixture).await;
+    let run = format!("{LOCKC} run x timeout 1h perl {}", path.display());
+    let script = format!("echo pi\"\"d $PPID.; {}", FIRST[1]);
+    shell.types(&format!("{run} sh -c '{script}' &\n")).await;
+    shell.shows("pid ").await;
+    is_stopped(&shell.shows(".").await).await;
+    shell.types("sleep 1; fg\nit\n").await;
+    shell.shows("back it").await;
+    shell.has_code(0).await;
 }
 
 #[tokio::test]

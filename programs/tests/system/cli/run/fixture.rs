@@ -169,6 +169,23 @@ pub(crate) async fn is_continued(number: &str) {
     .await;
 }
 
+/// Waits until a process sleeps. One that was sent a stop signal does so only once it is continued.
+pub(crate) async fn is_asleep(process: Pid) {
+    wait_until("it sleeps", TIMEOUT, async || {
+        stat(process).is_some_and(|(state, _)| state == 'S')
+    })
+    .await;
+}
+
+/// Waits until the run with this process id has a sentinel, and returns that.
+pub(crate) async fn sentinel_of(run: &str) -> Pid {
+    let run = Pid::from_raw(run.parse().expect("a number")).expect("not zero");
+    let is_sentinel = |child: &Pid| name_of(*child) == "lock-sentinel";
+    let find = || children_of(run).into_iter().find(is_sentinel);
+    wait_until("it has a sentinel", TIMEOUT, async || find().is_some()).await;
+    find().expect("it stays")
+}
+
 /// Returns the state (`T`: stopped, `Z`: ended) and the parent of a process.
 fn stat(process: Pid) -> Option<(char, i32)> {
     let stat = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
