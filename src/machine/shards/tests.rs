@@ -84,13 +84,20 @@ fn an_emptied_table_keeps_little_unused_capacity() {
 
 #[test]
 fn a_table_that_keeps_its_room_frees_it_afterwards() {
-    let mut table = filled(1_000);
+    let mut table = filled(900);
     let before = room(&table);
     table.keep_room();
-    for key in 0..1_000 {
+    // These removals leave each shard less than a quarter full. More could lower the capacity that
+    // a map reports, by chance: it does not count the tombstones in its index.
+    for key in 0..640 {
         table.remove(Slot(key), &key);
     }
+    assert!(900 - 640 < before / 4, "{before}");
     assert_eq!(room(&table), before);
+    for key in 640..900 {
+        table.remove(Slot(key), &key);
+    }
+    assert_ne!(room(&table), 0);
     table.free_room();
     assert_eq!(room(&table), 0);
     assert!(table == Table::new(SHARDS));
