@@ -6,6 +6,10 @@
 //! rest: runuser(1) stops itself when it has seen its child stop, and would miss an earlier
 //! SIGCONT.
 //!
+//! A continued group may not be seen to ask again. SIGCONT reaches its members one by one, and so
+//! can discard the SIGTTIN that the first of them has caused already. A request therefore outlasts
+//! a SIGCONT.
+//!
 //! A run in the background is suspended only if its command is. timeout(1) runs on while its child
 //! waits for the terminal, and so must the run, which then lends the terminal as soon as it can.
 
@@ -50,6 +54,17 @@ struct Wish {
     retry_at: Option<Instant>,
 }
 
+impl Wish {
+    fn new(is_certain: bool) -> Self {
+        Self {
+            since: Instant::now(),
+            is_certain,
+            is_command_stopped: false,
+            retry_at: None,
+        }
+    }
+}
+
 /// What the terminal had to do with the end of a command.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct AtExit {
@@ -80,8 +95,16 @@ impl JobControl {
         self.terminal.home()
     }
 
-    pub(super) const fn note_forwarded_suspend(&mut self) {
-        self.has_forwarded_suspend = true;
+    /// Handles that `signal` is passed on to the command.
+    pub(super) fn note_forwarded(&mut self, signal: Signal) {
+        self.has_forwarded_suspend |= signal == Signal::TSTP;
+        if signal == Signal::CONT
+            && let Some(wish) = &mut self.wish
+        {
+            // The group must come to rest anew. An outer run must be told anew, because the same
+            // SIGCONT may have continued that run's sentinel before its stop was seen.
+            *wish = Wish::new(wish.is_certain);
+        }
     }
 
     /// When to call [`Self::grant_if_settled`] next. `soon` is the time for a group that settles.
@@ -97,10 +120,6 @@ impl JobControl {
         match status.stopping_signal() {
             Some(by) if for_terminal.contains(&by) && (is_command || is_sentinel) => {
                 self.has_forwarded_suspend = false;
-                // A group that stops again has had a SIGCONT, as from `fg`. It must come to rest
-                // anew, and an outer run must be told anew: the same SIGCONT may have continued
-                // that run's sentinel before its stop was seen.
-                self.wish.take_if(|it| it.retry_at.is_some());
                 let wish = self.wish();
                 wish.is_certain = true;
                 wish.is_command_stopped |= is_command;
@@ -123,12 +142,7 @@ impl JobControl {
     }
 
     fn wish(&mut self) -> &mut Wish {
-        self.wish.get_or_insert_with(|| Wish {
-            since: Instant::now(),
-            is_certain: false,
-            is_command_stopped: false,
-            retry_at: None,
-        })
+        self.wish.get_or_insert_with(|| Wish::new(false))
     }
 
     /// Lends the terminal to a group that wants it, or else waits until it can.
@@ -216,7 +230,7 @@ impl JobControl {
             // to the suspended processes of an orphaned group.
             self.group.send(Signal::HUP);
         }
-        if was_lent {
+        if was_lent || signal == Signal::TTIN {
             self.terminal.lend(self.group);
         }
         self.group.send(Signal::CONT);

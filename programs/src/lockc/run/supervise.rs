@@ -532,8 +532,8 @@ impl Supervisor<'_> {
         if signal == Signal::TERM && !mem::replace(&mut self.has_forwarded_term, true) {
             return self.forward_first_term();
         }
-        if let Some(control) = self.control.as_mut().filter(|_| signal == Signal::TSTP) {
-            control.note_forwarded_suspend();
+        if let Some(control) = &mut self.control {
+            control.note_forwarded(signal);
         }
         if self.terms.is_single_child && self.exit.is_none() && !JOB_CONTROL.contains(&signal) {
             self.group.send_to_leader(signal);

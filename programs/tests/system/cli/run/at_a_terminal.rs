@@ -1,6 +1,7 @@
 //! A command at the terminal of a shell with job control.
 
 use std::fs;
+use std::time::Duration;
 
 use lockservice::Clerk;
 use lockservice_test_support::skip::skip_without_root;
@@ -8,7 +9,7 @@ use lockservice_test_support::terminal::Terminal;
 use rustix::process::{Signal, kill_process};
 use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::fixture::{FROM_A_TERMINAL, is_asleep, is_continued, is_stopped, sentinel_of};
 use crate::support::fixture::Fixture;
@@ -24,6 +25,9 @@ const CLEARED: &str = "\r\u{1b}[2K";
 
 /// What a script does after it has printed `ready`: nothing, or read from the terminal.
 const FIRST: [&str; 2] = ["", "read a; echo b\"\"ack $a;"];
+
+/// The longest time that a run waits for a busy group before it lends the terminal.
+const SETTLING: Duration = Duration::from_millis(500);
 
 /// An interactive shell.
 struct Shell(Terminal);
@@ -274,12 +278,17 @@ while (waitpid($child, WUNTRACED) > 0 && WIFSTOPPED(${^CHILD_ERROR_NATIVE})) {
 exit($? >> 8);
 "#;
 
+/// Returns the words that run [`ECHOES_STOPS`].
+fn runuser(fixture: &Fixture) -> String {
+    let path = fixture.path("runuser.pl");
+    fs::write(&path, ECHOES_STOPS).expect("a file");
+    format!("perl {}", path.display())
+}
+
 #[tokio::test]
 async fn a_prompt_works_below_a_wrapper_that_does_not_stop_with_it() {
     let fixture = Fixture::new().await;
-    let path = fixture.path("runuser.pl");
-    fs::write(&path, ECHOES_STOPS).expect("a file");
-    let runuser = format!("perl {}", path.display());
+    let runuser = runuser(&fixture);
     let both = format!("timeout 1h {runuser}");
     let mut shell = Shell::start(&fixture).await;
     for wrapper in ["timeout 1h", &runuser, &both] {
@@ -300,11 +309,9 @@ async fn a_prompt_works_below_a_wrapper_that_does_not_stop_with_it() {
 #[tokio::test]
 async fn a_command_that_stops_with_its_child_gets_the_terminal() {
     let fixture = Fixture::new().await;
-    let path = fixture.path("runuser.pl");
-    fs::write(&path, ECHOES_STOPS).expect("a file");
     let mut shell = Shell::start(&fixture).await;
     let script = format!("kill -TTIN $$; echo re\"\"ady; {}", FIRST[1]);
-    let words = format!("run x perl {}", path.display());
+    let words = format!("run x {}", runuser(&fixture));
     shell.runs_under(&words, &script).await;
     shell.does(FIRST[1]).await;
     shell.has_code(0).await;
@@ -374,10 +381,8 @@ async fn a_nested_request_that_comes_after_the_loan_leaves_the_outer_sentinel_ru
 #[tokio::test]
 async fn an_old_prompt_in_the_background_works_below_a_slow_wrapper() {
     let fixture = Fixture::new().await;
-    let path = fixture.path("runuser.pl");
-    fs::write(&path, ECHOES_STOPS).expect("a file");
     let mut shell = Shell::start(&fixture).await;
-    let run = format!("{LOCKC} run x timeout 1h perl {}", path.display());
+    let run = format!("{LOCKC} run x timeout 1h {}", runuser(&fixture));
     let script = format!("echo pi\"\"d $PPID.; {}", FIRST[1]);
     shell.types(&format!("{run} sh -c '{script}' &\n")).await;
     shell.shows("pid ").await;
@@ -385,6 +390,42 @@ async fn an_old_prompt_in_the_background_works_below_a_slow_wrapper() {
     shell.types("sleep 1; fg\nit\n").await;
     shell.shows("back it").await;
     shell.has_code(0).await;
+}
+
+/// Asks for the terminal only once, as if its second request were lost, and waits until it has it.
+const ASKS_ONCE: &str = "kill -TTIN 0; echo we\"\"nt on; \
+    until ps -o stat= -p $$ | grep -qF +; do sleep 0.01; done; echo le\"\"nt";
+
+#[tokio::test]
+async fn a_run_that_was_suspended_for_the_terminal_lends_it_at_fg() {
+    let fixture = Fixture::new().await;
+    let mut shell = Shell::start(&fixture).await;
+    let line = format!("{LOCKC} run x sh -c 'echo pi\"\"d $PPID.; {ASKS_ONCE}' &\n");
+    shell.types(&line).await;
+    shell.shows("pid ").await;
+    is_stopped(&shell.shows(".").await).await;
+    shell.types("fg\n").await;
+    shell.shows("lent").await;
+}
+
+/// The busy member stands for a wrapper that has yet to stop itself.
+#[tokio::test]
+async fn a_sigcont_keeps_the_request_for_the_terminal_but_restarts_the_wait_for_rest() {
+    let fixture = Fixture::new().await;
+    let mut shell = Shell::start(&fixture).await;
+    let script = format!("while :; do :; done & echo pi\"\"d $$.; {ASKS_ONCE}; kill $!");
+    let line = format!("{LOCKC} run x timeout 1h sh -c '{script}' &\n");
+    shell.types(&line).await;
+    shell.shows("pid ").await;
+    is_stopped(&shell.shows(".").await).await;
+    // The request must be older than the longest wait, and nothing shows that.
+    sleep(2 * SETTLING).await;
+    let continued = Instant::now();
+    shell.types("kill -CONT $!\n").await;
+    shell.shows("went on").await;
+    shell.types("fg\n").await;
+    shell.shows("lent").await;
+    assert!(continued.elapsed() >= SETTLING, "{:?}", continued.elapsed());
 }
 
 #[tokio::test]
