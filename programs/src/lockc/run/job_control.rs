@@ -6,10 +6,6 @@
 //! rest: runuser(1) stops itself when it has seen its child stop, and would miss an earlier
 //! SIGCONT.
 //!
-//! A continued group may not be seen to ask again. SIGCONT reaches its members one by one, and so
-//! can discard the SIGTTIN that the first of them has caused already. A request therefore outlasts
-//! a SIGCONT.
-//!
 //! A run in the background is suspended only if its command is. timeout(1) runs on while its child
 //! waits for the terminal, and so must the run, which then lends the terminal as soon as it can.
 
@@ -95,14 +91,16 @@ impl JobControl {
         self.terminal.home()
     }
 
-    /// Handles that `signal` is passed on to the command.
+    /// Notes that `signal` is forwarded to the command.
     pub(super) fn note_forwarded(&mut self, signal: Signal) {
         self.has_forwarded_suspend |= signal == Signal::TSTP;
         if signal == Signal::CONT
             && let Some(wish) = &mut self.wish
         {
             // The group must come to rest anew. An outer run must be told anew, because the same
-            // SIGCONT may have continued that run's sentinel before its stop was seen.
+            // SIGCONT may have continued that run's sentinel before its stop was seen. The wish is
+            // kept, because SIGCONT reaches the members one by one, and so can discard the next
+            // SIGTTIN, which the first of them has caused already.
             *wish = Wish::new(wish.is_certain);
         }
     }
@@ -162,8 +160,9 @@ impl JobControl {
             // job wants the terminal.
             return self.suspend(Signal::TTIN);
         }
-        if self.terminal.is_lent() {
-            // A nested run's request has crossed the loan, so there is nothing left to grant.
+        if self.terminal.is_lent() && !self.has_stopped_member() {
+            // A nested run's request has crossed the loan, so there is nothing left to grant. A
+            // stopped member would show that the shell has taken the terminal since the loan.
             return self.sentinel.iter().for_each(Sentinel::resume);
         }
         if wish.retry_at.is_none() {
@@ -171,6 +170,13 @@ impl JobControl {
         }
         let retry_at = Some(now + RETRY_INTERVAL);
         self.wish = Some(Wish { retry_at, ..wish });
+    }
+
+    /// Whether a member other than the sentinel is stopped.
+    fn has_stopped_member(&self) -> bool {
+        let sentinel = self.sentinel.as_ref().map(Sentinel::pid);
+        let mut members = self.group.running().into_iter();
+        members.any(|(pid, it)| it.is_stopped && Some(pid) != sentinel)
     }
 
     /// Whether a member beside the command is stopped, but not the sentinel. A shell asks for the
@@ -230,7 +236,7 @@ impl JobControl {
             // to the suspended processes of an orphaned group.
             self.group.send(Signal::HUP);
         }
-        if was_lent || signal == Signal::TTIN {
+        if was_lent {
             self.terminal.lend(self.group);
         }
         self.group.send(Signal::CONT);

@@ -392,32 +392,19 @@ async fn an_old_prompt_in_the_background_works_below_a_slow_wrapper() {
     shell.has_code(0).await;
 }
 
-/// Asks for the terminal only once, as if its second request were lost, and waits until it has it.
-const ASKS_ONCE: &str = "kill -TTIN 0; echo we\"\"nt on; \
-    until ps -o stat= -p $$ | grep -qF +; do sleep 0.01; done; echo le\"\"nt";
-
-#[tokio::test]
-async fn a_run_that_was_suspended_for_the_terminal_lends_it_at_fg() {
-    let fixture = Fixture::new().await;
-    let mut shell = Shell::start(&fixture).await;
-    let line = format!("{LOCKC} run x sh -c 'echo pi\"\"d $PPID.; {ASKS_ONCE}' &\n");
-    shell.types(&line).await;
-    shell.shows("pid ").await;
-    is_stopped(&shell.shows(".").await).await;
-    shell.types("fg\n").await;
-    shell.shows("lent").await;
-}
-
-/// The busy member stands for a wrapper that has yet to stop itself.
+/// The busy member stands for a wrapper that has yet to stop itself. The script asks only once, as
+/// if the SIGCONT had discarded its second request.
 #[tokio::test]
 async fn a_sigcont_keeps_the_request_for_the_terminal_but_restarts_the_wait_for_rest() {
     let fixture = Fixture::new().await;
     let mut shell = Shell::start(&fixture).await;
-    let script = format!("while :; do :; done & echo pi\"\"d $$.; {ASKS_ONCE}; kill $!");
-    let line = format!("{LOCKC} run x timeout 1h sh -c '{script}' &\n");
+    let script = "while :; do :; done & kill -TTIN 0; echo we\"\"nt on; \
+        until ps -o stat= -p $$ | grep -qF +; do sleep 0.01; done; kill $!; echo le\"\"nt";
+    let line = format!("{LOCKC} run x timeout 1h sh -c '{script}' & echo pi\"\"d $!.\n");
     shell.types(&line).await;
     shell.shows("pid ").await;
-    is_stopped(&shell.shows(".").await).await;
+    let sentinel = sentinel_of(&shell.shows(".").await).await;
+    is_stopped(&sentinel.to_string()).await;
     // The request must be older than the longest wait, and nothing shows that.
     sleep(2 * SETTLING).await;
     let continued = Instant::now();
@@ -426,6 +413,34 @@ async fn a_sigcont_keeps_the_request_for_the_terminal_but_restarts_the_wait_for_
     shell.types("fg\n").await;
     shell.shows("lent").await;
     assert!(continued.elapsed() >= SETTLING, "{:?}", continued.elapsed());
+}
+
+/// The test uses bash, because its `fg` sends no SIGCONT that would make the command ask again.
+#[tokio::test]
+async fn a_prompt_gets_the_terminal_after_the_shell_has_taken_it_during_a_loan() {
+    let fixture = Fixture::new().await;
+    let mut shell = Shell::running(&fixture, "exec bash --norc -i");
+    shell.shows("READY> ").await;
+    let gate = fixture.path("gate");
+    let script = format!(
+        "read a; echo pi\"\"d $$.; kill -STOP $(ps -o ppid= -p $PPID); \
+         until [ -e {} ]; do sleep 0.01; done; {}",
+        gate.display(),
+        FIRST[1]
+    );
+    shell.runs_under("run x timeout 1h", &script).await;
+    shell.types("first\n").await;
+    shell.shows("pid ").await;
+    let reader = shell.shows(".").await;
+    shell.shows("Stopped").await;
+    shell.types("bg; echo we\"\"nt on\n").await;
+    shell.shows("went on").await;
+    fs::write(gate, "").expect("a file");
+    is_stopped(&reader).await;
+    // The run must have judged the request in the background, and nothing shows that.
+    sleep(SETTLING).await;
+    shell.types("fg\nit\n").await;
+    shell.shows("back it").await;
 }
 
 #[tokio::test]
@@ -473,9 +488,16 @@ async fn a_sigint_from_a_process_is_no_ctrl_c() {
 async fn a_run_that_is_no_job_ends_as_its_command_does_after_ctrl_c() {
     let fixture = Fixture::new().await;
     let mut shell = Shell::start(&fixture).await;
+    // The work ends when the fixture's directory is removed.
+    let work = format!(
+        "echo re\"\"ady; while [ -e {} ]; do sleep 0.1; done",
+        fixture.path("work").display()
+    );
+    fs::write(fixture.path("work"), work).expect("a file");
     let script = format!(
-        "setsid sleep 5 & trap \"echo can\"\"celled; seen=1\" INT; echo re\"\"ady; {} \
+        "trap \"echo can\"\"celled; seen=1\" INT; setsid sh {} & {} \
          until [ $seen ]; do :; done; read b",
+        fixture.path("work").display(),
         FIRST[1]
     );
     shell.runs(&script).await;
@@ -505,7 +527,7 @@ async fn ctrl_c_after_a_prompt_under_nested_runs_prevents_the_record_of_the_oute
 
 /// Returns the arguments that run a command under two locks.
 fn nested() -> String {
-    format!("run --lease 3s a -- {LOCKC} run --lease 3s b --")
+    format!("run a -- {LOCKC} run b --")
 }
 
 #[tokio::test]
